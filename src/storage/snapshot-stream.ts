@@ -4,6 +4,7 @@
  * its generation.
  */
 import { get32 } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
@@ -41,6 +42,8 @@ export class SnapshotReceiver {
   #database: Database | undefined;
   #writer: DatabaseWriter | undefined;
   #writerBytes = 0;
+  /** The first key of each write. */
+  readonly #firstKeys: Uint8Array[] = [];
   /** The bytes of all records received so far. */
   #bytes = 0;
   readonly #space = new Space();
@@ -132,8 +135,9 @@ export class SnapshotReceiver {
     await this.#close();
     const path = statePath(this.#generation);
     await this.#disk.rename(this.#path, path);
+    let state: StateBackend | undefined;
     try {
-      return await StateBackend.open({
+      state = await StateBackend.open({
         disk: this.#disk,
         generation: this.#generation,
         checksum: this.#checksum,
@@ -141,10 +145,25 @@ export class SnapshotReceiver {
         space: this.#space,
         blocks: new Blocks(this.#packer.blocks),
       });
+      this.#requireAllWrites(state, path);
+      return state;
     } catch (error) {
+      await state?.close();
       await this.#disk.remove(path);
       throw error;
     }
+  }
+
+  /**
+   * The writes were not synced, so nobody has heard of it if the disk failed to take one. When LevelDB opens, it leaves
+   * such a write out as a whole, without an error.
+   */
+  #requireAllWrites(state: StateBackend, path: string): void {
+    if (this.#firstKeys.every((key) => state.read(key) !== undefined)) return;
+    throw new StoreError("DISK_FAILED", {
+      message: `quorate: the disk has lost a part of ${path}, which was just written`,
+      details: { path, reason: "failed" },
+    });
   }
 
   /** Removes the new database. Do not call this while another call is running. */
@@ -163,6 +182,7 @@ export class SnapshotReceiver {
   #put(key: Uint8Array, stored: Uint8Array): void {
     if (this.#database === undefined) throw badStream("it was aborted");
     this.#writer ??= this.#database.writer();
+    if (this.#writerBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
     this.#writer.put(key, stored);
     this.#writerBytes += key.length + stored.length;

@@ -449,6 +449,16 @@ export function stateSuite(name: string, create: DiskFactory): void {
         },
       );
 
+      test("keeps the order of blocks that travel whole and blocks that are packed again", async () => {
+        await fill();
+        drop(state, 50, "50 ".repeat(200));
+        await state.flush(at(400, 2));
+        const copy = await receive(await chunksOf(state, SESSION, true));
+        // No scan before: it would find the blocks anew.
+        const mains = Array.from({ length: 398 }, (_, i) => i + 2);
+        expect(mains.filter((main) => copy.readRevision(main, 0) === undefined)).toEqual([50]);
+      });
+
       test("an unflushed write does not travel", async () => {
         state.write(lease(2), text("later"));
         expect((await scan(await receive(await chunksOf(state)))).has("0202")).toBe(false);

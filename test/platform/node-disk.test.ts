@@ -222,3 +222,18 @@ describe("files and the file system", () => {
     expect((await stat(join(root, "x", "y", "z", "f"))).size).toBe(3);
   });
 });
+
+test("a database whose log cannot be read does not open, and keeps the log", async () => {
+  const database = await disk.openDatabase("d", { create: true });
+  await database.batch([{ kind: "put", key: key(1), value: key(2) }], { sync: true });
+  await database.close();
+  const log = join(root, "d", (await readdir(join(root, "d"))).find((name) => name.endsWith(".log"))!);
+  // Root may read every file, so the log becomes a link whose target is away for a while.
+  renameSync(log, join(root, "away"));
+  await symlink(join(root, "back"), log);
+  await expect(disk.openDatabase("d", { create: false })).rejects.toMatchObject({ code: "DISK_FAILED" });
+  renameSync(join(root, "away"), join(root, "back"));
+  const again = await disk.openDatabase("d", { create: false });
+  expect(again.getSync(key(1))).toEqual(key(2));
+  await again.close();
+});

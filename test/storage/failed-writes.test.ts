@@ -1,5 +1,7 @@
 /** A full disk or a failed write stops what wrote, by name, and costs nothing that was acknowledged. */
 import { execFile } from "node:child_process";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
@@ -269,6 +271,32 @@ describe(`in memory (seed ${seed})`, () => {
 });
 
 describe("on a real disk", () => {
+  test.each([0.1, 0.4, 0.7])("a received state of which the disk has lost a page is refused (at %s)", async (share) => {
+    const root = temporaryDir();
+    // The state is renamed between its last write and the opening that makes it durable.
+    class LosingDisk extends NodeDisk {
+      override async rename(from: string, to: string): Promise<void> {
+        await super.rename(from, to);
+        const log = join(root, to, readdirSync(join(root, to)).find((name) => name.endsWith(".log"))!);
+        const bytes = readFileSync(log);
+        const page = Math.floor((share * bytes.length) / 4_096) * 4_096;
+        writeFileSync(log, bytes.fill(0, page, page + 4_096));
+      }
+    }
+    const from = newDisk();
+    const records = Array.from(
+      { length: 5_000 },
+      (_, i): StateRecord => [revisionKey(i + 2), new Uint8Array(900).fill(1)],
+    );
+    await createState(from, "state-1", at(9, 1), records, checksum);
+    const snapshot = (await StateBackend.open({ disk: from, generation: 1, checksum })).snapshot();
+    const disk = new LosingDisk(root);
+    const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(9, 1), checksum });
+    for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk.slice());
+    await expect(receiver.finish().then((state) => state.close())).rejects.toMatchObject({ code: "DISK_FAILED" });
+    expect(await disk.list("")).toEqual([]);
+  });
+
   // A limit on the size of files stands for a full disk: LevelDB's log cannot grow. (512-byte blocks.)
   test.each([
     ["log", 200],

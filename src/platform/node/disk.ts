@@ -176,22 +176,28 @@ async function giveBack(directory: string): Promise<void> {
 const OWN_DIRECTORY = 0o700;
 const OWN_FILE = 0o600;
 const OTHERS = 0o077;
+const FILES_AT_ONCE = 8;
 
 /**
  * Returns the bytes in a database's directory. Also closes its files to other users, because LevelDB does not set their
  * modes.
  */
 async function measure(directory: string): Promise<number> {
-  let total = 0;
-  for (const name of await readdir(directory).catch(() => [])) {
+  const sizeOf = async (name: string): Promise<number> => {
     const path = join(directory, name);
     // LevelDB may have deleted the file meanwhile.
     const found = await stat(path).catch(() => undefined);
     // A directory in it is a database of its own.
-    if (!found?.isFile()) continue;
-    total += found.size;
+    if (!found?.isFile()) return 0;
     // A file of another user stays as it is.
     if ((found.mode & OTHERS) !== 0) await chmod(path, OWN_FILE).catch(() => {});
+    return found.size;
+  };
+  const names = await readdir(directory).catch(() => []);
+  let total = 0;
+  // A few at a time: the threads wake up less often, and a write to the log still waits only for a moment.
+  for (let at = 0; at < names.length; at += FILES_AT_ONCE) {
+    for (const size of await Promise.all(names.slice(at, at + FILES_AT_ONCE).map(sizeOf))) total += size;
   }
   return total;
 }
@@ -199,6 +205,19 @@ async function measure(directory: string): Promise<number> {
 async function keepPrivate(directory: string): Promise<void> {
   await chmod(directory, OWN_DIRECTORY).catch(() => {});
   await measure(directory);
+}
+
+/**
+ * LevelDB would open without a log that it cannot read, and then delete the log
+ * (findings/leveldb-deletes-a-log-that-it-cannot-open.sh).
+ */
+async function requireReadableLogs(directory: string): Promise<void> {
+  for (const name of (await readdir(directory)).filter((each) => each.endsWith(".log"))) {
+    await readFile(join(directory, name)).catch(async (error) => {
+      // If the log is gone, another process uses the database, and LevelDB says so.
+      if ((await readdir(directory)).includes(name)) throw error;
+    });
+  }
 }
 
 /** Throws if the path cannot be read, because it may exist. */
@@ -536,6 +555,7 @@ export class NodeDisk implements Disk {
           });
         }
       }
+      if (!options.create) await requireReadableLogs(directory);
       const { writeBufferBytes } = options;
       const store = await openStore(directory, { createIfMissing: false, writeBufferBytes });
       try {
