@@ -137,9 +137,9 @@ export function readCounter(view: DataView, at: number): number {
   return high * 0x1_0000_0000 + view.getUint32(at + 4);
 }
 
-export function writeCounter(view: DataView, at: number, value: number): void {
-  view.setUint32(at, Math.floor(value / 0x1_0000_0000));
-  view.setUint32(at + 4, value >>> 0);
+export function writeCounter(bytes: Uint8Array, at: number, value: number): void {
+  put32(bytes, at, Math.floor(value / 0x1_0000_0000));
+  put32(bytes, at + 4, value);
 }
 
 export function viewOf(bytes: Uint8Array): DataView {

@@ -1,5 +1,5 @@
 /** etcd's hash over the records of the store, to compare members (etcd-semantics 3.5). */
-import { encodeUtf8, viewOf, writeCounter } from "../base/bytes.ts";
+import { encodeUtf8, writeCounter } from "../base/bytes.ts";
 import { crc32c } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
@@ -64,15 +64,14 @@ export function* hashKv(
   // One array for all records, overwritten each time.
   const tombstoneKey = recordKey(0, 0, true);
   const putKey = tombstoneKey.subarray(0, 17);
-  const view = viewOf(tombstoneKey);
   cursor.next = records[0];
   if (cursor.next !== undefined) yield;
   for (let i = 0; i < records.length; i++) {
     const { main, sub, spare } = records[i]!;
     if (spare && keepsAny) continue;
     const kv = store.records.read(main, sub);
-    writeCounter(view, 0, main);
-    writeCounter(view, 9, sub);
+    writeCounter(tombstoneKey, 0, main);
+    writeCounter(tombstoneKey, 9, sub);
     hash = crc32c(kv.version === 0 ? tombstoneKey : putKey, hash);
     // Joining the parts first would cost more than the hash.
     for (const part of partsOf(kv)) hash = crc32c(part, hash);
@@ -88,10 +87,9 @@ export function* hashKv(
 /** etcd's key of a stored record: main revision, `_`, sub revision, and for a tombstone `t`. */
 export function recordKey(main: number, sub: number, isTombstone: boolean): Uint8Array {
   const bytes = new Uint8Array(isTombstone ? 18 : 17);
-  const view = viewOf(bytes);
-  writeCounter(view, 0, main);
+  writeCounter(bytes, 0, main);
   bytes[8] = 0x5f;
-  writeCounter(view, 9, sub);
+  writeCounter(bytes, 9, sub);
   if (isTombstone) bytes[17] = 0x74;
   return bytes;
 }

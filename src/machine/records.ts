@@ -84,10 +84,8 @@ export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array
   put32(bytes, at + 1, keyLength);
   bytes.set(kv.key, at + 5);
   at += 5 + keyLength;
-  put32(bytes, at, Math.floor(kv.createRevision / 0x1_0000_0000));
-  put32(bytes, at + 4, kv.createRevision);
-  put32(bytes, at + 8, Math.floor(kv.version / 0x1_0000_0000));
-  put32(bytes, at + 12, kv.version);
+  writeCounter(bytes, at, kv.createRevision);
+  writeCounter(bytes, at + 8, kv.version);
   at += 16;
   if (hasLease) {
     viewOf(bytes).setBigInt64(at, kv.lease);
@@ -405,7 +403,7 @@ export interface ClientRecord {
 export function clientKey(id: number): Uint8Array {
   const key = new Uint8Array(9);
   key[0] = KEY_SPACE.clientSessions;
-  writeCounter(viewOf(key), 1, id);
+  writeCounter(key, 1, id);
   return key;
 }
 

@@ -21,7 +21,7 @@ const NO_TERM = term(0);
 /** One acknowledgement for each write to disk is enough, so a newer one replaces an older one that still waits (Q3). */
 function acknowledge(core: CoreState, to: MemberId, session: number, index: LogIndex): void {
   const waiting = core.messagesAfter;
-  const last = waiting[waiting.length - 1];
+  const last = waiting.at(-1);
   if (last?.to === to && last.message.kind === "appendResponse") {
     const { rejected, session: at, term: when } = last.message;
     if (!rejected && at === session && when === core.term) {

@@ -23,7 +23,7 @@ import { decodeMessage, writeMessage } from "../raft/codec.ts";
 import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
-import type { HardState, Hold, Ready, SoftState } from "../raft/ready.ts";
+import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import type { Applier } from "./applier.ts";
@@ -119,6 +119,11 @@ export class Driver {
   #gathered = 0;
   /** How many callers were waiting when entries were last committed. */
   #callers = 0;
+  /**
+   * Entries were committed since the last proposal, so the event loop has had a turn. Without this check, a caller that
+   * repeats a refused command at once would keep the member from ever reading its sockets again.
+   */
+  #hasCommitted = false;
   #expiredAt = 0;
   #outbox: Proposal[] = [];
   #notes: Note[] = [];
@@ -157,19 +162,27 @@ export class Driver {
     this.#notes = [];
   }
 
-  /** Call this after giving something to the Raft core. At the end of this turn, the driver takes the core's work. */
-  poke(): void {
+  /**
+   * Call this after giving something to the Raft core. At the end of this turn, the driver takes the core's work, so
+   * that events of other connections share it. With `isAlone`, no such event is likely, and the driver waits only for
+   * the code that runs now.
+   */
+  poke(isAlone: boolean = false): void {
     if (this.#scheduled || this.#pumping || this.#stopped) return;
     this.#scheduled = true;
-    this.#o.clock.defer(() => {
-      this.#scheduled = false;
-      this.pump();
-    });
+    if (isAlone) void Promise.resolve().then(this.#poked);
+    else this.#o.clock.defer(this.#poked);
   }
+
+  readonly #poked = (): void => {
+    this.#scheduled = false;
+    this.pump();
+  };
 
   propose(proposal: Proposal): void {
     this.#outbox.push(proposal);
-    this.poke();
+    this.poke(this.#callers <= 1 && this.#hasCommitted);
+    this.#hasCommitted = false;
   }
 
   onMessage(from: MemberId, bytes: Uint8Array): void {
@@ -184,7 +197,7 @@ export class Driver {
     }
     try {
       this.#o.raft.step(from, message);
-      this.poke();
+      this.poke(this.#callers <= 1 && (message.kind === "append" || message.kind === "appendResponse"));
     } catch (error) {
       this.#host.onFailure(error);
     }
@@ -263,7 +276,10 @@ export class Driver {
         // The other members and the disk work while this member applies entries.
         if (ready !== undefined) this.#send(ready.messages);
         mesh?.flush();
-        if (!this.#writing) void this.#persist();
+        if (!this.#writing) {
+          const batch = raft.takePersist();
+          if (batch !== undefined || this.#notes.length > 0) void this.#persist(batch);
+        }
         if (ready === undefined) break;
         this.#carryOut(ready);
         if (this.#stopped) return;
@@ -392,6 +408,7 @@ export class Driver {
     for (const { ref, index } of ready.reads) reads.confirmed(ref, index, applier.machine.applied.index);
     if (ready.committed.length > 0) {
       this.#callers = proposals.count;
+      this.#hasCommitted = true;
       applier.push(ready.committed);
     }
     if (ready.sendSnapshots.length > 0 || ready.abortSnapshots.length > 0) {
@@ -417,24 +434,19 @@ export class Driver {
   }
 
   /** The disk lane: one write at a time. */
-  async #persist(): Promise<void> {
+  async #persist(batch: PersistBatch | undefined): Promise<void> {
     const { raft, wal, log, clock } = this.#o;
-    let notes: readonly Note[] = [];
+    let notes = this.#notes;
+    this.#notes = [];
+    this.#writing = true;
     try {
-      const batch = raft.takePersist();
-      if (batch === undefined && this.#notes.length === 0) return;
-      notes = this.#notes;
-      this.#notes = [];
-      this.#writing = true;
       const noteMembers = notes.flatMap(({ id }) => (id === undefined ? [] : [id]));
       if (batch !== undefined) this.#hardState = batch.hardState;
       if (batch?.cutFrom !== undefined) log.info({ from: batch.cutFrom }, "cut the end of the log");
       this.#writeStartedAt = clock.now();
       const generation = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
-      await wal.append(batch ?? { hardState: this.#hardState, cutFrom: undefined, entries: [], install: undefined }, {
-        ...(generation === undefined ? {} : { generation }),
-        ...(noteMembers.length === 0 ? {} : { noteMembers }),
-      });
+      const record = batch ?? { hardState: this.#hardState, cutFrom: undefined, entries: [], install: undefined };
+      await wal.append(record, { generation, noteMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
       this.#writeMs = clock.now() - this.#writeStartedAt;

@@ -64,7 +64,7 @@ const NO_ROOM = new Uint8Array(0);
 /** A record's key: its number, big-endian, so that LevelDB sorts records by number. */
 export function recordKey(number: number): Uint8Array {
   const key = new Uint8Array(8);
-  writeCounter(viewOf(key), 0, number);
+  writeCounter(key, 0, number);
   return key;
 }
 
@@ -109,23 +109,23 @@ export function encodeRecord(
   view.setUint32(8, previousCrc);
   view.setBigUint64(12, identity.memberId);
   view.setBigUint64(20, identity.clusterId);
-  writeCounter(view, 28, identity.incarnation);
-  writeCounter(view, 36, record.generation);
-  writeCounter(view, 44, record.released.index);
-  writeCounter(view, 52, record.released.term);
-  writeCounter(view, 60, record.oldest);
-  writeCounter(view, 68, hardState.term);
+  writeCounter(bytes, 28, identity.incarnation);
+  writeCounter(bytes, 36, record.generation);
+  writeCounter(bytes, 44, record.released.index);
+  writeCounter(bytes, 52, record.released.term);
+  writeCounter(bytes, 60, record.oldest);
+  writeCounter(bytes, 68, hardState.term);
   view.setBigUint64(76, hardState.votedFor ?? 0n);
-  writeCounter(view, 84, hardState.commit);
+  writeCounter(bytes, 84, hardState.commit);
   // 92 to 99: reserved, zero.
   let at = HEAD_BYTES;
   if (cutFrom !== undefined) {
-    writeCounter(view, at, cutFrom);
+    writeCounter(bytes, at, cutFrom);
     at += 8;
   }
   if (install !== undefined && conf !== undefined) {
-    writeCounter(view, at, install.index);
-    writeCounter(view, at + 8, install.term);
+    writeCounter(bytes, at, install.index);
+    writeCounter(bytes, at + 8, install.term);
     view.setUint32(at + 16, conf.length);
     bytes.set(conf, at + 20);
     at += 20 + conf.length;
@@ -141,13 +141,13 @@ export function encodeRecord(
   view.setUint32(at, entries.length);
   at += 4;
   if (entries.length > 0) {
-    writeCounter(view, at, entries[0]!.index);
+    writeCounter(bytes, at, entries[0]!.index);
     at += 8;
   }
   const entriesAt = at;
   for (let i = 0; i < entries.length; i++) {
     const entry = entries[i]!;
-    writeCounter(view, at, entry.term);
+    writeCounter(bytes, at, entry.term);
     bytes[at + 8] = ENTRY_KINDS.indexOf(entry.kind);
     view.setUint32(at + 9, entry.data.length);
     bytes.set(entry.data, at + ENTRY_HEAD_BYTES);

@@ -3,7 +3,7 @@
  * the list. They are cheaper than a `Map`, because most records are never looked up here.
  */
 import { fail } from "../base/assert.ts";
-import { get32, put32, toByteString } from "../base/bytes.ts";
+import { get32, put32, toByteString, writeCounter } from "../base/bytes.ts";
 import type { RevisionRecord } from "../base/long-record.ts";
 import { REVISION_KEY_BYTES, REVISION_SPACE } from "./tally.ts";
 
@@ -69,8 +69,7 @@ export function revisionKey(main: number, sub: number): Uint8Array {
 /** Writes a revision's key into the first bytes of `key`. */
 export function putRevisionKey(key: Uint8Array, main: number, sub: number): void {
   key[0] = REVISION_SPACE;
-  put32(key, 1, Math.floor(main / 0x1_0000_0000));
-  put32(key, 5, main);
+  writeCounter(key, 1, main);
   put32(key, 9, sub);
 }
 

@@ -113,10 +113,10 @@ function encodeHead(head: SnapshotHead): Uint8Array {
   bytes[0] = VERSION;
   view.setBigUint64(1, head.peerClusterId);
   view.setBigUint64(9, head.memberId);
-  writeCounter(view, 17, head.index);
-  writeCounter(view, 25, head.term);
-  writeCounter(view, 33, head.revision);
-  writeCounter(view, 41, head.compactRevision + 1);
+  writeCounter(bytes, 17, head.index);
+  writeCounter(bytes, 25, head.term);
+  writeCounter(bytes, 33, head.revision);
+  writeCounter(bytes, 41, head.compactRevision + 1);
   bytes.set(version, HEAD_BYTES);
   return bytes;
 }

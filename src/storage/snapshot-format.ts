@@ -35,8 +35,8 @@ function encodeChunk(
   const view = viewOf(bytes);
   bytes[4] = CHUNK_VERSION;
   bytes[5] = kind;
-  writeCounter(view, 8, session);
-  writeCounter(view, 16, offset);
+  writeCounter(bytes, 8, session);
+  writeCounter(bytes, 16, offset);
   bytes.set(payload, HEAD_BYTES);
   view.setUint32(0, checksum(bytes.subarray(4)));
   return bytes;

@@ -20,8 +20,8 @@ export interface StateMeta {
 export function encodeMeta({ index, term: appliedTerm, tally }: StateMeta, checksum: Checksum): Uint8Array {
   const payload = new Uint8Array(17 + tally.encodedBytes);
   payload[0] = META_VERSION;
-  writeCounter(viewOf(payload), 1, index);
-  writeCounter(viewOf(payload), 9, appliedTerm);
+  writeCounter(payload, 1, index);
+  writeCounter(payload, 9, appliedTerm);
   tally.encodeInto(payload, 17);
   return sealRecord(META_KEY, payload, checksum);
 }

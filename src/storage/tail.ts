@@ -114,7 +114,7 @@ function encodeSlot({ number, crc }: TailMark, checksum: Checksum): Uint8Array {
   const bytes = new Uint8Array(SLOT_BYTES);
   const view = viewOf(bytes);
   bytes[4] = SLOT_VERSION;
-  writeCounter(view, 8, number);
+  writeCounter(bytes, 8, number);
   view.setUint32(16, crc);
   view.setUint32(0, checksum(bytes.subarray(4)));
   return bytes;

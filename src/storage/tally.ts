@@ -71,15 +71,15 @@ export class Tally {
 
   encodeInto(bytes: Uint8Array, at: number): void {
     const view = viewOf(bytes);
-    writeCounter(view, at, this.highestMain);
+    writeCounter(bytes, at, this.highestMain);
     view.setInt32(at + 8, this.highestSub);
     bytes[at + 12] = this.#spaces.size;
     at += 13;
     for (const space of [...this.#spaces.keys()].sort((a, b) => a - b)) {
       const { count, sum } = this.#spaces.get(space)!;
       bytes[at] = space;
-      writeCounter(view, at + 1, count);
-      writeCounter(view, at + 9, sum);
+      writeCounter(bytes, at + 1, count);
+      writeCounter(bytes, at + 9, sum);
       at += 17;
     }
   }

@@ -53,7 +53,7 @@ export const POINTER_BYTES = 24;
 
 export function putPointer(bytes: Uint8Array, at: number, pointer: ValuePointer): void {
   put32(bytes, at, pointer.segment);
-  writeCounter(viewOf(bytes), at + 4, pointer.record);
+  writeCounter(bytes, at + 4, pointer.record);
   put32(bytes, at + 12, pointer.at);
   put32(bytes, at + 16, pointer.length);
   put32(bytes, at + 20, pointer.crc);

@@ -48,7 +48,7 @@ export type WalBatch = Pick<PersistBatch, "hardState" | "cutFrom" | "entries" | 
 
 export interface AppendOptions {
   /** The generation of the state that is live from this record on. An installed snapshot takes effect this way. */
-  readonly generation?: number;
+  readonly generation?: number | undefined;
   /** Members that have data. This record notes them. */
   readonly noteMembers?: readonly MemberId[];
 }

@@ -27,8 +27,9 @@
  *   if no leader is known.
  */
 import { ByteReader } from "../base/binary.ts";
-import { EMPTY, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { EMPTY, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { memberId } from "../base/ids.ts";
+import { Slab } from "../base/slab.ts";
 import type { LeaderChange, OperationId } from "../protocol/channel.ts";
 import { MESSAGE_OVERHEAD } from "./frame.ts";
 
@@ -55,15 +56,16 @@ export const FRAME_BYTES: number = 256 << 10;
 
 const MS_MAX = 0xffff_ffff;
 
+/** Short frames share memory: a buffer of its own costs a single caller more than all else in the frame. */
+const frames = new Slab();
+
 /** Writes messages into one frame. Each message is copied only once, unless the frame has to grow. */
 export class FrameWriter {
   #bytes: Uint8Array;
-  #view: DataView;
   length: number = 0;
 
   constructor(capacity: number) {
-    this.#bytes = new Uint8Array(capacity);
-    this.#view = viewOf(this.#bytes);
+    this.#bytes = frames.cut(capacity);
   }
 
   call(
@@ -74,52 +76,40 @@ export class FrameWriter {
     request: Uint8Array,
   ): void {
     const operationBytes = operation === undefined ? 0 : OPERATION_BYTES;
-    const at = this.#message(FROM_CLIENT.call, CALL_HEADER + operationBytes + request.length);
-    const view = this.#view;
-    view.setUint32(at, call);
-    view.setUint32(at + 4, Math.min(MS_MAX, Math.max(0, Math.ceil(timeoutMs))));
+    const at = this.#numbered(FROM_CLIENT.call, call, CALL_HEADER + operationBytes + request.length);
+    put32(this.#bytes, at + 4, Math.min(MS_MAX, Math.max(0, Math.ceil(timeoutMs))));
     this.#bytes[at + 8] = (cancellable ? CANCELLABLE : 0) | (operation === undefined ? 0 : HAS_OPERATION);
     if (operation !== undefined) {
-      writeCounter(view, at + 9, operation.clientId);
-      writeCounter(view, at + 17, operation.sequence);
-      writeCounter(view, at + 25, operation.lowestUnacknowledged);
+      writeCounter(this.#bytes, at + 9, operation.clientId);
+      writeCounter(this.#bytes, at + 17, operation.sequence);
+      writeCounter(this.#bytes, at + 25, operation.lowestUnacknowledged);
     }
     this.#bytes.set(request, at + 9 + operationBytes);
   }
 
   /** Writes the number of a call or stream, then a body in one or two parts. */
   answer(type: number, call: number, body: Uint8Array, rest: Uint8Array = EMPTY): void {
-    const at = this.#message(type, ANSWER_HEADER + body.length + rest.length);
-    this.#view.setUint32(at, call);
+    const at = this.#numbered(type, call, ANSWER_HEADER + body.length + rest.length);
     this.#bytes.set(body, at + 4);
     if (rest.length > 0) this.#bytes.set(rest, at + 4 + body.length);
   }
 
   cancel(call: number): void {
-    const at = this.#message(FROM_CLIENT.cancel, 5);
-    this.#view.setUint32(at, call);
+    this.#numbered(FROM_CLIENT.cancel, call, 5);
   }
 
   watch(stream: number, requireLeader: boolean, windowBytes: number): void {
-    const at = this.#message(FROM_CLIENT.watch, 10);
-    this.#view.setUint32(at, stream);
+    const at = this.#numbered(FROM_CLIENT.watch, stream, 10);
     this.#bytes[at + 4] = requireLeader ? REQUIRE_LEADER : 0;
-    this.#view.setUint32(at + 5, windowBytes);
+    put32(this.#bytes, at + 5, windowBytes);
   }
 
   credit(stream: number, bytes: number): void {
-    const at = this.#message(FROM_CLIENT.credit, 9);
-    this.#view.setUint32(at, stream);
-    this.#view.setUint32(at + 4, bytes);
+    const at = this.#numbered(FROM_CLIENT.credit, stream, 9);
+    put32(this.#bytes, at + 4, bytes);
   }
 
-  leader({ term, member }: LeaderChange): void {
-    const at = this.#message(FROM_SERVER.leader, LEADER_BYTES);
-    writeCounter(this.#view, at, term);
-    this.#view.setBigUint64(at + 8, member ?? 0n);
-  }
-
-  /** Writes a message without a number: a hello, a login, a ping or a pong. */
+  /** Writes a message without a number: a hello, a login, a ping, a pong or the leader. */
   plain(type: number, body?: Uint8Array): void {
     const at = this.#message(type, 1 + (body?.length ?? 0));
     if (body !== undefined) this.#bytes.set(body, at);
@@ -129,11 +119,18 @@ export class FrameWriter {
     return this.#bytes.subarray(0, this.length);
   }
 
+  /** Begins a message with the number of a call or stream. Returns the offset of that number. */
+  #numbered(type: number, number: number, length: number): number {
+    const at = this.#message(type, length);
+    put32(this.#bytes, at, number);
+    return at;
+  }
+
   /** Returns the offset after the length and the type. */
   #message(type: number, length: number): number {
     const needed = this.length + MESSAGE_OVERHEAD + length;
     if (needed > this.#bytes.length) this.#grow(needed);
-    this.#view.setUint32(this.length, length);
+    put32(this.#bytes, this.length, length);
     this.#bytes[this.length + MESSAGE_OVERHEAD] = type;
     const body = this.length + MESSAGE_OVERHEAD + 1;
     this.length = needed;
@@ -141,11 +138,17 @@ export class FrameWriter {
   }
 
   #grow(needed: number): void {
-    const bytes = new Uint8Array(Math.max(needed, 2 * this.#bytes.length));
-    bytes.set(this.#bytes.subarray(0, this.length));
+    const bytes = frames.cut(Math.max(needed, 2 * this.#bytes.length));
+    bytes.set(this.finish());
     this.#bytes = bytes;
-    this.#view = viewOf(bytes);
   }
+}
+
+export function writeLeader(writer: FrameWriter, { term, member }: LeaderChange): void {
+  const body = new Uint8Array(LEADER_BYTES - 1);
+  writeCounter(body, 0, term);
+  viewOf(body).setBigUint64(8, member ?? 0n);
+  writer.plain(FROM_SERVER.leader, body);
 }
 
 /** Throws `RangeError` if the message is malformed. */

@@ -6,7 +6,7 @@
  */
 
 import { ByteWriter, type PendingBytes } from "../base/binary.ts";
-import { EMPTY, isBytes, viewOf } from "../base/bytes.ts";
+import { EMPTY, get32, isBytes } from "../base/bytes.ts";
 
 /** Before each message, a frame has the message's length in this many bytes. */
 export const MESSAGE_OVERHEAD = 4;
@@ -31,12 +31,11 @@ export function encodeFrame(messages: readonly (Uint8Array | PendingBytes)[], ro
  * complete messages, and then throws `RangeError`.
  */
 export function decodeFrame(frame: Uint8Array, onMessage: (message: Uint8Array) => void): void {
-  const view = viewOf(frame);
   let at = 0;
   while (at < frame.length) {
     if (frame.length - at < MESSAGE_OVERHEAD) throw new RangeError("frame ends inside a length");
     const start = at + MESSAGE_OVERHEAD;
-    const end = start + view.getUint32(at);
+    const end = start + get32(frame, at);
     if (end > frame.length) throw new RangeError("frame ends inside a message");
     onMessage(frame.subarray(start, end));
     at = end;

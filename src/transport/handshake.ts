@@ -237,7 +237,7 @@ export class Handshake {
     view.setBigUint64(2, self.clusterId);
     view.setBigUint64(10, self.id);
     view.setBigUint64(18, target);
-    writeCounter(view, 26, self.incarnation);
+    writeCounter(body, 26, self.incarnation);
     view.setUint32(34, maxFrameBytes);
     body.set(random.bytes(NONCE), 38);
     this.#open = this.#send(KIND.open, body);
@@ -272,7 +272,7 @@ export class Handshake {
     body[0] = secret === undefined ? 0 : 1;
     answer.setBigUint64(1, self.clusterId);
     answer.setBigUint64(9, self.id);
-    writeCounter(answer, 17, self.incarnation);
+    writeCounter(body, 17, self.incarnation);
     answer.setUint32(25, maxFrameBytes);
     body.set(random.bytes(NONCE), 29);
     this.#challenge = this.#send(KIND.challenge, body);

@@ -735,7 +735,7 @@ function release(connection: Connection, reason: string): void {
 
 function sendNumbered(link: Link, messages: readonly (Uint8Array | PendingBytes)[]): void {
   link.sent += 1;
-  writeCounter(viewOf(link.number), 0, link.sent);
+  writeCounter(link.number, 0, link.sent);
   const isFree = link.connection.bufferedBytes === 0;
   const frame = encodeFrame(messages, isFree ? link.room : EMPTY);
   if (frame.length > link.room.length && frame.length <= ROOM_BYTES) link.room = frame;

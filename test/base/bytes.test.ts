@@ -75,7 +75,7 @@ describe(`bytes (seed ${seed})`, () => {
     const place = new Uint8Array(10);
     fc.assert(
       fc.property(fc.maxSafeNat(), (n) => {
-        writeCounter(viewOf(place), 1, n);
+        writeCounter(place, 1, n);
         expect(readCounter(viewOf(place), 1)).toBe(n);
         expect(viewOf(place).getBigUint64(1)).toBe(BigInt(n));
       }),

@@ -1082,13 +1082,13 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "encodeRecord",
-        find: "writeCounter(view, 68, hardState.term);",
-        replace: "writeCounter(view, 84, hardState.term);",
+        find: "writeCounter(bytes, 68, hardState.term);",
+        replace: "writeCounter(bytes, 84, hardState.term);",
       },
       {
         in: "encodeRecord",
-        find: "writeCounter(view, 84, hardState.commit);",
-        replace: "writeCounter(view, 68, hardState.commit);",
+        find: "writeCounter(bytes, 84, hardState.commit);",
+        replace: "writeCounter(bytes, 68, hardState.commit);",
       },
     ],
     probe: { kind: "rule", file: "test/storage/record.test.ts", name: "golden bytes" },

@@ -26,6 +26,8 @@ test("a write that was rejected before it was handed over is not handed over aft
   for (let i = 0; i < 60; i++) {
     // At every distance from the tick that looks at deadlines.
     await world.runFor(7);
+    // A write alone would be handed over at once. After a read, it waits for the end of the turn.
+    server.handle({ kind: "range", key: encodeUtf8("k") }, { timeoutMs: 5_000 }).catch(() => {});
     const put = { kind: "put", key: encodeUtf8(`k${i}`), value: encodeUtf8("1") } as const;
     server.handle(put, { timeoutMs: 1 }).catch((error: unknown) => {
       if (StoreError.is(error) && error.outcome === "rejected") rejected.push(`k${i}`);

@@ -357,3 +357,27 @@ async function upgraded(port: number): Promise<Socket> {
   await new Promise<void>((resolve) => socket.once("data", () => resolve()));
   return socket;
 }
+
+test("frames of every length arrive whole and in order, in both directions", async () => {
+  const { listener, heard } = await serve();
+  const dialled = await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 1 << 20, timeoutMs: 60_000 });
+  onTestFinished(() => dialled.close("done"));
+  const back: Uint8Array[] = [];
+  dialled.onFrame = (frame) => back.push(frame.slice());
+  let isLost = false;
+  dialled.onClose = () => {
+    isLost = true;
+  };
+  // Short frames go around the library, and long ones through it. So let them take turns too.
+  const lengths = [...Array.from({ length: 4_100 }, (_, length) => length), 65_535, 1, 65_536, 126];
+  const frames = lengths.map((length) => new Uint8Array(length).fill(length));
+  for (const frame of frames) {
+    dialled.send(frame);
+    heard[0]!.connection.send(frame);
+  }
+  await until(() => isLost || (back.length === frames.length && heard[0]!.frames.length === frames.length));
+  for (const got of [back, heard[0]!.frames]) {
+    expect(got.map(({ length }) => length)).toEqual(lengths);
+    expect(Buffer.concat(got).equals(Buffer.concat(frames))).toBe(true);
+  }
+});

@@ -37,6 +37,7 @@ import {
   REQUIRE_LEADER,
   readOperation,
   WINDOW_BYTES_MAX,
+  writeLeader,
 } from "../../transport/client-wire.ts";
 import type { HttpExchange } from "../../transport/exchange.ts";
 import { decodeFrame } from "../../transport/frame.ts";
@@ -280,7 +281,7 @@ class SocketSession {
     if (!this.#greeted || this.#closed) return;
     const leader = this.#service.leader();
     this.#knowsLeader = leader.member !== undefined;
-    this.#write().leader(leader);
+    writeLeader(this.#write(), leader);
   }
 
   close(reason: string): void {
@@ -528,13 +529,15 @@ class SocketSession {
     if (this.#closed) return;
     this.#calls.delete(number);
     this.#callBytes -= size;
+    // If no other answer can join this frame, it leaves now, and not at the end of the turn.
+    const isLast = this.#calls.size === 0 && !this.#isReading;
+    if (isLast) this.#writer ??= new FrameWriter(this.#lastFrameBytes);
     if (response !== undefined) this.#respond(number, response);
     // A client that has cancelled a call expects no answer.
     else if (cancel?.signal.aborted !== true) {
       this.#fail(number, error);
     }
-    // No other answer can join this frame, so send it now.
-    if (this.#calls.size === 0 && !this.#isReading) this.#flush();
+    if (isLast) this.#flush();
   }
 
   #respond(call: number, response: Response): void {
@@ -591,8 +594,8 @@ class SocketSession {
 
   #flush(): void {
     const writer = this.#writer;
-    if (writer === undefined || writer.length === 0) return;
     this.#writer = undefined;
+    if (writer === undefined || writer.length === 0) return;
     this.#lastFrameBytes = Math.min(FRAME_BYTES, Math.max(1_024, writer.length));
     this.#connection.send(writer.finish());
   }

@@ -11,6 +11,7 @@ import { createConnection, createServer, type Server, type Socket, type TcpNetCo
 import type { Duplex } from "node:stream";
 import { type RawData, WebSocket, WebSocketServer } from "ws";
 import { onceAborted } from "../../base/abort.ts";
+import { put32 } from "../../base/bytes.ts";
 import { badConfig, FAILURES, isError, messageOf, StoreError } from "../../base/errors.ts";
 import { patience, type Timer } from "../../platform/clock.ts";
 import { type Logger, silent } from "../../platform/log.ts";
@@ -61,6 +62,11 @@ const TLS_START = 0x16;
 const STRANGER_MS = 1_000;
 /** If there is no room, this many new sockets may stay, so that a refusal over WebSocket or HTTP/2 can say why. */
 const SURPLUS_MAX = 16;
+/**
+ * Frames up to this length go to the socket in one piece, without the library. The library writes its own frames at
+ * once too, so the order stays. Bun replaces the library by one that does not use the socket.
+ */
+const SHORT_FRAME_BYTES = "bun" in process.versions ? -1 : 4_000;
 const NORMAL = 1_000;
 /** A header of a refused handshake: the code of the error. */
 const REFUSAL = "quorate-refusal";
@@ -199,20 +205,14 @@ class WebSocketConnection implements Connection {
   readonly certificateName: string | undefined;
   readonly #socket: WebSocket;
   readonly #backlogBytes: number;
-  readonly #stream: Pick<Socket, "bytesRead">;
+  readonly #stream: Socket;
   #ended = false;
   #error: Error | undefined;
   onFrame: (frame: Uint8Array) => void = () => {};
   onClose: (reason: string) => void = () => {};
   trust: () => void = () => {};
 
-  constructor(
-    socket: WebSocket,
-    stream: Pick<Socket, "bytesRead">,
-    remote: string,
-    backlogBytes: number,
-    path?: string,
-  ) {
+  constructor(socket: WebSocket, stream: Socket, remote: string, backlogBytes: number, path?: string) {
     this.path = path;
     this.#socket = socket;
     this.#stream = stream;
@@ -245,7 +245,8 @@ class WebSocketConnection implements Connection {
       this.destroy(`more than ${this.#backlogBytes} bytes wait for the other side`);
       return;
     }
-    this.#socket.send(frame);
+    if (frame.length > SHORT_FRAME_BYTES) this.#socket.send(frame);
+    else this.#stream.write(withHead(frame, this.path === undefined));
   }
 
   close(reason: string): void {
@@ -689,10 +690,28 @@ function connectReading(options: TcpNetConnectOpts): Socket {
     ...{ path: undefined, lookup },
     onread: {
       buffer: received,
-      callback: (length: number, bytes: Uint8Array): boolean => socket.push(Buffer.from(bytes.subarray(0, length))),
+      callback: (length: number, bytes: Uint8Array): boolean => {
+        const copy = Buffer.allocUnsafe(length);
+        copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset, length));
+        return socket.push(copy);
+      },
     },
   });
   return socket;
+}
+
+/** A whole binary message of less than 64 KiB (RFC 6455, section 5.2). The side that has dialled must add a mask. */
+function withHead(frame: Uint8Array, hasMask: boolean): Buffer {
+  const { length } = frame;
+  const maskAt = length < 126 ? 2 : 4;
+  const frameAt = hasMask ? maskAt + 4 : maskAt;
+  const bytes = Buffer.allocUnsafe(frameAt + length);
+  bytes[0] = 0x82;
+  bytes[1] = Math.min(length, 126) | (hasMask ? 0x80 : 0);
+  if (maskAt === 4) bytes.writeUInt16BE(length, 2);
+  if (hasMask) put32(bytes, maskAt, 0);
+  bytes.set(frame, frameAt);
+  return bytes;
 }
 
 /** A mask of zero changes nothing, so the library skips the loops over the payload at both ends. */
