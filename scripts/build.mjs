@@ -38,8 +38,8 @@ const require = createRequire(import.meta.url);
 
 /** The package is built from these. */
 const SOURCES = ["src", "scripts/build.mjs", "package.json", "tsconfig.json", "tsconfig.build.json"];
-/** Stay packages: LevelDB has a native part, and projects want to update what reads the messages of strangers. The rest is built in. */
-const PACKAGES = ["level", "msgpackr", "pino", "ws"];
+/** Stay packages: LevelDB has a native part, `pino` is large, and projects want to update `ws`, which reads the bytes of strangers. */
+const PACKAGES = ["level", "pino", "ws"];
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
@@ -184,13 +184,20 @@ function writeLicences(inputs) {
 function bundle() {
   const { buildSync, transformSync } = require("esbuild");
   // esbuild splits ES modules only, so each part becomes CommonJS afterwards. It would look up each name of another part at each use, by a
-  // getter: a put took a tenth more processor time. As constants they cost nothing.
+  // getter: a put took a tenth more processor time. As constants they cost nothing, and the parts load sooner.
   const constants = (text) =>
-    text.replaceAll(
-      /^import \{([^}]*)\} from ("\.[^"]+");$/gm,
-      (_, names, part) => `const {${names.replaceAll(" as ", ": ")}} = require(${part});`,
-    );
-  const entryPoints = { ...ENTRIES, run: "src/cli/run.ts" };
+    text
+      // Our modules have no side effects, so a part needs only the parts whose names it uses.
+      .replaceAll(/^import "\.[^"]+";$/gm, "")
+      .replaceAll(
+        /^import \{([^}]*)\} from ("\.[^"]+");$/gm,
+        (_, names, part) => `const {${names.replaceAll(" as ", ": ")}} = require(${part});`,
+      )
+      .replace(
+        /^export \{([^}]*)\};$/m,
+        (_, names) => `module.exports = {${names.replaceAll(/(\S+) as (\w+)/g, "$2: $1")}};`,
+      );
+  const entryPoints = { ...ENTRIES, run: "src/cli/run.ts", "code-cache": "src/cli/code-cache.ts" };
   const parts = { absWorkingDir: root, outdir: join(fresh, "cjs"), bundle: true, splitting: true, write: false };
   const define = { COMMIT: JSON.stringify(commit()) };
   const target = { platform: "node", target: "es2022", logLevel: "error", define };

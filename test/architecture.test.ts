@@ -71,7 +71,7 @@ const isPart = (file: string): boolean => /^(etcd|figures|page|recipes|cli|testi
 /** The most lines that the store and each part around it may have. */
 const LINES_OF: Readonly<Record<string, number>> = {
   store: 43_500,
-  cli: 6_740,
+  cli: 6_870,
   etcd: 4_450,
   testing: 3_080,
   recipes: 2_820,

@@ -4,38 +4,38 @@
  */
 
 /** Eight tables handle eight bytes in one step, which is three times as fast as one table. */
-function checksum(polynomial: number): (bytes: Uint8Array, previous?: number) => number {
-  const t0 = new Uint32Array(256);
+function tablesOf(polynomial: number): Uint32Array {
+  const tables = new Uint32Array(8 * 256);
   for (let n = 0; n < 256; n++) {
     let c = n;
     for (let k = 0; k < 8; k++) c = c & 1 ? polynomial ^ (c >>> 1) : c >>> 1;
-    t0[n] = c >>> 0;
+    tables[n] = c;
   }
-  /** The next table: what a byte contributes to the checksum if one more byte follows it. */
-  const after = (table: Uint32Array): Uint32Array => table.map((c) => t0[c & 0xff]! ^ (c >>> 8));
-  const t1 = after(t0);
-  const t2 = after(t1);
-  const t3 = after(t2);
-  const t4 = after(t3);
-  const t5 = after(t4);
-  const t6 = after(t5);
-  const t7 = after(t6);
+  // Each further table says what a byte contributes to the checksum if one more byte follows it.
+  for (let n = 256; n < tables.length; n++) tables[n] = tables[tables[n - 256]! & 0xff]! ^ (tables[n - 256]! >>> 8);
+  return tables;
+}
+
+function checksum(polynomial: number): (bytes: Uint8Array, previous?: number) => number {
+  let tables: Uint32Array | undefined;
   return (bytes, previous = 0) => {
+    // Many programs never need the tables, so their start does not wait for them.
+    const t = (tables ??= tablesOf(polynomial));
     let c = ~previous;
     let i = 0;
     for (const end = bytes.length - 7; i < end; i += 8) {
       c ^= bytes[i]! | (bytes[i + 1]! << 8) | (bytes[i + 2]! << 16) | (bytes[i + 3]! << 24);
       c =
-        t7[c & 0xff]! ^
-        t6[(c >>> 8) & 0xff]! ^
-        t5[(c >>> 16) & 0xff]! ^
-        t4[c >>> 24]! ^
-        t3[bytes[i + 4]!]! ^
-        t2[bytes[i + 5]!]! ^
-        t1[bytes[i + 6]!]! ^
-        t0[bytes[i + 7]!]!;
+        t[0x700 + (c & 0xff)]! ^
+        t[0x600 + ((c >>> 8) & 0xff)]! ^
+        t[0x500 + ((c >>> 16) & 0xff)]! ^
+        t[0x400 + (c >>> 24)]! ^
+        t[0x300 + bytes[i + 4]!]! ^
+        t[0x200 + bytes[i + 5]!]! ^
+        t[0x100 + bytes[i + 6]!]! ^
+        t[bytes[i + 7]!]!;
     }
-    for (; i < bytes.length; i++) c = t0[(c ^ bytes[i]!) & 0xff]! ^ (c >>> 8);
+    for (; i < bytes.length; i++) c = t[(c ^ bytes[i]!) & 0xff]! ^ (c >>> 8);
     return ~c >>> 0;
   };
 }

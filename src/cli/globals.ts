@@ -171,14 +171,6 @@ export function globalsOf(command: Command): Globals {
 }
 
 /**
- * With this variable, msgpackr does not look for its native part when it is loaded. Looking for it takes longer than a
- * command needs to read its answers. Afterwards the user's own value is restored, for the commands that `lock` and
- * `watch` run.
- */
-const NATIVE = "MSGPACKR_NATIVE_ACCELERATION_DISABLED";
-const { [NATIVE]: ownNative } = process.env;
-
-/**
  * Opens a client for `use`, and closes it afterwards. Ctrl-C ends the command with etcdctl's exit code. If the program
  * that reads the output ends, as `head` does, the command ends without a message.
  */
@@ -199,10 +191,7 @@ export async function withClient<T>(
   for (const signal of ENDING) process.on(signal, onSignal);
   process.stdout.on("error", onUnread);
   try {
-    process.env[NATIVE] = "true";
     const { connect } = await import("../node/connect.ts");
-    if (ownNative === undefined) delete process.env[NATIVE];
-    else process.env[NATIVE] = ownNative;
     // etcdctl does not number its writes either. Numbers would cost a second log entry, to register the client.
     const client = await connect({ ...(await connectionOf(globals)), endpoints, exactlyOnce: false, log: silent });
     let result: T;
@@ -300,7 +289,6 @@ export async function ask(globals: Globals, request: Request, about?: About): Pr
   await withClient(globals, async (client, call) => print(globals, await client.request(request, call), about));
 }
 
-/** Commands load `output.ts` after `withClient` has loaded the client, because both need msgpackr: see `NATIVE`. */
 export async function print(globals: Globals, response: Response, about?: About): Promise<void> {
   const { formatResponse } = await import("./output.ts");
   process.stdout.write(formatResponse(response, { ...globals, ...about }));

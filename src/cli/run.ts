@@ -93,7 +93,8 @@ function endWithNpm(): void {
   }, PARENT_POLL_MS).unref();
 }
 
-export async function main(args: readonly string[]): Promise<never> {
+/** Returns the exit code. */
+export async function main(args: readonly string[]): Promise<number> {
   // `quorate cluster` starts its members with --launched. They stop by themselves when the launcher ends.
   if (!args.includes("--launched")) endWithNpm();
   // If the program that reads the output ends, a member must go on. Client commands end (`withClient` in globals.ts).
@@ -108,5 +109,5 @@ export async function main(args: readonly string[]): Promise<never> {
   const code = await run(args);
   // Node reports a failed write one turn later. A command whose output was cut short must not end with code 0.
   await new Promise<void>((resolve) => process.stdout.write("", () => setImmediate(resolve)));
-  process.exit(code);
+  return code;
 }

@@ -53,9 +53,10 @@ const CODE_LENGTHS =
   "dnsssssssoussussssssssusssssssss6aacd68baa8b8666555666666678f6cad67777777777777777777777878djde6f56565666577666567655677777fbeds" +
   "kmkkmmmnmnnnnnonoomnonnnnlmnmnnomlkmmnnlnmmolmnnllmlnmnnkmmmnmmnqqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrqu";
 const END_OF_TEXT = 256;
-/** The code as a binary tree: node `n` has its children at `2n` and `2n + 1`. A child is a node, or `~byte`. */
-const TREE = huffmanTree();
+/** Made when it is first needed, because that takes milliseconds, and most programs never read HTTP/2. */
+let madeTree: Int16Array | undefined;
 
+/** The code as a binary tree: node `n` has its children at `2n` and `2n + 1`. A child is a node, or `~byte`. */
 function huffmanTree(): Int16Array {
   const lengths = [...CODE_LENGTHS].map((digit) => Number.parseInt(digit, 36));
   const tree = new Int16Array(2 * END_OF_TEXT);
@@ -78,6 +79,7 @@ function huffmanTree(): Int16Array {
 }
 
 function huffmanText(bytes: Uint8Array, from: number, to: number): string {
+  const tree = (madeTree ??= huffmanTree());
   // The shortest code has five bits.
   const text = new Uint8Array(Math.ceil(((to - from) * 8) / 5));
   let length = 0;
@@ -88,7 +90,7 @@ function huffmanText(bytes: Uint8Array, from: number, to: number): string {
   for (let at = from; at < to; at++) {
     for (let bit = 7; bit >= 0; bit--) {
       const one = (bytes[at]! >> bit) & 1;
-      node = TREE[2 * node + one]!;
+      node = tree[2 * node + one]!;
       bits += 1;
       isFilling &&= one === 1;
       if (node >= 0) continue;
