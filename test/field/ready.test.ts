@@ -25,7 +25,8 @@ interface News {
 it("a member says that it waits for a majority, and is ready once there is one, in text and in JSON", async () => {
   const taken = await Promise.all([listener(), listener(), listener()]);
   const cluster = taken.map(({ port }, i) => `n${i + 1}=ws://127.0.0.1:${port}`).join(",");
-  for (const { close } of taken) await close();
+  // Each port stays taken until its member starts, or a member of another test could answer there.
+  await taken[0].close();
   const dir = temporaryDir();
   const run = (name: string, ...flags: string[]) =>
     start([
@@ -45,6 +46,7 @@ it("a member says that it waits for a majority, and is ready once there is one, 
   await again.until(({ stdout }) => stdout.includes("\n"));
   const { clientUrl } = said()[0]!;
   expect(said()).toMatchObject([{ event: "waiting", majorityOf: ["n1", "n2", "n3"] }]);
+  await taken[1].close();
   const second = run("n2");
   await again.until(({ stdout }) => stdout.split("\n").length > 2);
   expect(said()).toMatchObject([{ event: "waiting" }, { event: "ready", name: "n1", clientUrl }]);
