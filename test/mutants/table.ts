@@ -45,6 +45,13 @@ const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
   probe: { kind: "rule", file: `test/raft/${file}.test.ts`, name },
 });
 
+const cache = (id: string, what: string, name: string, edit: Edit): Mutant => ({
+  id,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/cli/code-cache.test.ts", name },
+});
+
 const CRASHES: readonly FaultKind[] = ["kill", "power cut", "power cut of all", "torn batch", "kill of several"];
 const PARTED: readonly FaultKind[] = ["partition", "one-way partition", "pause", "kill", "leadership transfer"];
 
@@ -1116,5 +1123,75 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the parts of a backup have another version",
     edits: [{ in: "encodeChunk", find: "CHUNK_VERSION", replace: "0" }],
     probe: { kind: "rule", file: "test/storage/snapshot-format.test.ts", name: "golden bytes" },
+  },
+  cache("cc-writer", "compiled code of another Node.js is taken", "another Node.js", {
+    in: "CodeCache.#read",
+    find: "writer !== this.#writer",
+    replace: "writer === undefined",
+  }),
+  cache("cc-source", "compiled code of a changed file is taken", "a file that has changed", {
+    in: "CodeCache.#compile",
+    find: "kept?.checksum === checksum",
+    replace: "kept !== undefined",
+  }),
+  cache("cc-damage", "a damaged cache of compiled code is taken", "a wrong checksum", {
+    in: "CodeCache.#read",
+    find: "bytes.readUInt32BE(0) !== crc32(bytes.subarray(4))",
+    replace: "false",
+  }),
+  cache("cc-private", "compiled code that others can change is taken", "others can change", {
+    in: "isPrivate",
+    find: "(stats.mode & OTHERS_MAY_WRITE) === 0",
+    replace: "true",
+  }),
+  {
+    id: "ws-length",
+    what: "a frame of 126 bytes gets the short form of the length",
+    edits: [{ in: "withHead", find: "length < 126", replace: "length <= 126" }],
+    probe: { kind: "rule", file: "test/transport/websocket.test.ts", name: "frames of every length" },
+  },
+  {
+    id: "sn-lost",
+    what: "a received state with a lost write becomes the live one",
+    edits: [
+      { in: "SnapshotReceiver.#requireAllWrites", find: "this.#firstKeys.every", replace: "this.#firstKeys.some" },
+    ],
+    probe: { kind: "rule", file: "test/storage/failed-writes.test.ts", name: "lost a page" },
+  },
+  {
+    id: "sn-order",
+    what: "a block that travels whole overtakes the revisions before it",
+    edits: [{ in: "Packer.addBlock", find: "this.end();", replace: "" }],
+    probe: { kind: "rule", file: "test/conformance/state.test.ts", name: "keeps the order of blocks" },
+  },
+  {
+    id: "sn-dropped",
+    what: "a block travels whole although revisions in it are dropped",
+    edits: [{ in: "Unpacker.isWhole", find: "this.#notes.size === 0", replace: "true" }],
+    probe: { kind: "rule", file: "test/conformance/state.test.ts", name: "arrives whole" },
+  },
+  {
+    id: "sn-refers",
+    what: "a block travels whole although its values are elsewhere",
+    edits: [{ in: "Unpacker.isWhole", find: "> REFERS", replace: "> 255" }],
+    probe: { kind: "rule", file: "test/storage/values.test.ts", name: "a snapshot has them all" },
+  },
+  {
+    id: "sn-early",
+    what: "a member gets a snapshot from before it was added",
+    edits: [{ in: "SnapshotSender.#stream", find: "!isMember(conf, to)", replace: "false" }],
+    probe: { kind: "rule", file: "test/replica/snapshots.test.ts", name: "no snapshot yet" },
+  },
+  {
+    id: "d-log",
+    what: "LevelDB gets a log that it cannot read",
+    edits: [{ in: "NodeDisk.openDatabase", find: "await requireReadableLogs(directory);", replace: ";" }],
+    probe: { kind: "rule", file: "test/platform/node-disk.test.ts", name: "log cannot be read" },
+  },
+  {
+    id: "d-starve",
+    what: "the driver hurries for a single caller again and again within one turn",
+    edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
+    probe: { kind: "rule", file: "test/replica/turns.test.ts", name: "repeats a refused command" },
   },
 ];
