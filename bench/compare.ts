@@ -4,7 +4,7 @@
  *
  * --only put,get    these questions alone (`--list` names them)
  * --rounds, --seconds    of each case; of one round's load
- * --contenders quorate,etcd    leave one out, or ask for quorate-tls, which speaks TLS on every port
+ * --contenders quorate,etcd    leave one out, or ask for quorate-tls, which speaks TLS on every port, or for pipe-keys
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
  * --json FILE, --charts DIR    the same figures for machines, and as SVG
  */
@@ -24,7 +24,7 @@ import { kubernetes } from "./compare/kubernetes.ts";
 import { loadQuestions } from "./compare/loads.ts";
 import { memory } from "./compare/memory.ts";
 import { nodes } from "./compare/nodes.ts";
-import { PIPE } from "./compare/pipe.ts";
+import { PIPE, PIPE_WITH_KEYS } from "./compare/pipe.ts";
 import { baseline, encrypted, QUORATE } from "./compare/quorate.ts";
 import { report } from "./compare/report.ts";
 import { start } from "./compare/start.ts";
@@ -139,6 +139,7 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
     etcd: () => etcd(scratch),
     antietcd,
     pipe: () => PIPE,
+    "pipe-keys": () => PIPE_WITH_KEYS,
   };
   // Left out, it would be missed only in the table's end: it is an error.
   const before = values.baseline === undefined ? [] : [baseline(values.baseline)];

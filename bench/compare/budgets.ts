@@ -6,6 +6,7 @@ import { keysCase } from "./growth.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { MEMORY_CASE } from "./memory.ts";
+import { PIPE } from "./pipe.ts";
 
 export interface Verdict {
   readonly budget: string;
@@ -26,8 +27,8 @@ const MEETS: Readonly<Record<Sign, (measured: number, bound: number) => boolean>
 export function verdicts(samples: readonly Sample[]): Verdict[] {
   const of = (contender: string, question: string, name: string, figure: string): number | undefined =>
     summary(samples, question, name, contender, figure)?.median;
-  const ratio = (question: string, name: string, figure: string): number | undefined =>
-    divided(of("quorate", question, name, figure), of("etcd", question, name, figure));
+  const ratio = (question: string, name: string, figure: string, base = "etcd"): number | undefined =>
+    divided(of("quorate", question, name, figure), of(base, question, name, figure));
   const list: Verdict[] = [];
   const add = (budget: string, measured: number | undefined, unit: string, sign: Sign, bound: number) =>
     list.push({
@@ -39,6 +40,12 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
     });
 
   add("put 256 B, 1 client: p50", ratio("put", "1 client", "p50Ms"), "x etcd", "<=", 0.65);
+  add("put 256 B, 1 client: ops/s", ratio("put", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
+  add("the same on young members", ratio("young", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
+  for (const clients of ["1 client", "10 clients", "100 clients", "1,000 clients"]) {
+    const share = ratio("put", clients, "opsPerSecond", PIPE.name);
+    add(`put 256 B, ${clients}, beside the pipe`, share, "x pipe", ">=", clients === "1 client" ? 0.8 : 0.75);
+  }
   for (const clients of ["100 clients", "1,000 clients"]) {
     add(`put 256 B, ${clients}: ops/s`, ratio("put", clients, "opsPerSecond"), "x etcd", ">=", 5);
     add(`put 256 B, ${clients}: p99`, ratio("put", clients, "p99Ms"), "x etcd", "<=", 0.5);
@@ -54,10 +61,11 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
     const what = figure === "p50Ms" ? "p50" : "ops/s";
     add(`by etcd's Go client: ${name}: ${what}`, ratio("clientv3", name, figure), "x etcd", sign, bound);
   }
+  add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);
   const crowd = ratio("kubernetes", SERVING, "membersSeconds");
   add("Kubernetes' API server: members' processor time", crowd, "x etcd", "<=", 1.1);
   add("serializable get in process", of("quorate", "embedded", EMBEDDED_GET, "opsPerSecond"), "ops/s", ">=", 500_000);
-  add("memory per node", of("quorate", "memory", MEMORY_CASE, "mbPerNode"), "MB", "<=", 89);
+  add("memory per node", of("quorate", "memory", MEMORY_CASE, "mbPerNode"), "MB", "<=", 80);
   add("memory per node", ratio("memory", MEMORY_CASE, "mbPerNode"), "x etcd", "<", 1);
   for (const [which, figure, bound] of [
     ["median", "failOverMs", 1],
@@ -70,6 +78,7 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
   const growth = (keys: string): number | undefined => of("quorate", "growth", keys, "opsPerSecond");
   add("10,000 -> 1,000,000 keys: ops/s", divided(growth(large!), growth(small!)), "x", ">=", 0.8);
   add("restart with 1,000,000 keys", ratio("growth", large!, "restartMs"), "x etcd", "<=", 1.5);
+  add("a new member with 1,000,000 keys", ratio("growth", large!, "catchUpMs"), "x etcd", "<=", 1);
   return list;
 }
 

@@ -12,6 +12,8 @@ export interface Contender {
   readonly note?: string | undefined;
   /** The command that puts load on it; it takes the flags of load.ts. */
   readonly loader: readonly string[];
+  /** Its command line, if it has one here. */
+  readonly command?: readonly string[];
   /** Loads that it cannot answer, with the reason. */
   readonly cannot: Partial<Readonly<Record<LoadKind, string>>>;
   /** More than puts and gets: fail-over, growth, replaced members. */
@@ -157,10 +159,11 @@ export async function post<T>(url: string, body: unknown): Promise<T> {
   return (await response.json()) as T;
 }
 
-/** Settings of the shell that starts a benchmark are none of the members'. */
-/** This process's, without what would change a contender's settings. */
+/**
+ * This process's variables, without those that would change a contender's settings. With `NODE_EXTRA_CA_CERTS`, Node.js 20 reads
+ * certificates at each start, for twice as long as the rest of its start takes.
+ */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
-  return Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^(QUORATE_|ETCD_|NODE_OPTIONS|VITEST)/.test(name)),
-  );
+  const changes = /^(QUORATE_|ETCD_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS|VITEST)/;
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !changes.test(name)));
 }

@@ -2,30 +2,65 @@
  * One of three members of a raw pipe: what remains of a replicated put without Raft, revisions, checks or recovery. The first
  * takes frames of puts, writes each burst to LevelDB in one synchronous batch while the others do, and answers once two of the
  * three have it. So it is a sketch of the machine's limit, not a store: it loses data when the first member dies.
+ *
+ * With `--keeps-keys`, each member also does the least that a store must do with a put: it reads the put, adds the key to an ordered
+ * index, and copies the bytes to a second database, so that the log could be dropped.
  */
 import { parseArgs } from "node:util";
 import { Level } from "level";
 import { pack, unpack } from "msgpackr";
 import WebSocket, { type RawData, WebSocketServer } from "ws";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { KeyIndex, NO_KEY } from "../../src/kv/key-index.ts";
 
 const { values } = parseArgs({
   options: {
     index: { type: "string", default: "0" },
     ports: { type: "string", default: "" },
     dir: { type: "string", default: "" },
+    "keeps-keys": { type: "boolean", default: false },
   },
 });
 const index = Number(values.index);
 const ports = values.ports.split(",").map(Number);
 
-const db = new Level<Buffer, Uint8Array>(values.dir, { keyEncoding: "buffer", valueEncoding: "view" });
-await db.open({ compression: false, writeBufferSize: 8 << 20 } as object);
-let batches = 0;
+type Put = [id: number, key: string, value: Uint8Array];
 
-function write(frames: Uint8Array): Promise<void> {
+async function open(dir: string): Promise<Level<Buffer, Uint8Array>> {
+  const opened = new Level<Buffer, Uint8Array>(dir, { keyEncoding: "buffer", valueEncoding: "view" });
+  await opened.open({ compression: false, writeBufferSize: 8 << 20 } as object);
+  return opened;
+}
+
+const db = await open(values.dir);
+const state = values["keeps-keys"] ? await open(`${values.dir}-state`) : undefined;
+const keys = new KeyIndex(new Uint8Array(8));
+let batches = 0;
+let revision = 0;
+let unsaved: Uint8Array[] = [];
+let savedRevision = 0;
+/** About a megabyte of puts. */
+const SAVED_AT_ONCE = 4_000;
+
+function write(frames: Uint8Array, bursts?: readonly Put[][]): Promise<void> {
   const key = Buffer.alloc(8);
   key.writeBigUInt64BE(BigInt((batches += 1)));
-  return db.batch([{ type: "put", key, value: frames }], { sync: true } as object);
+  const written = db.batch([{ type: "put", key, value: frames }], { sync: true } as object);
+  if (state === undefined) return written;
+  for (const puts of bursts ?? (unpack(frames) as Put[][])) for (const put of puts) keep(put);
+  unsaved.push(frames);
+  if (revision - savedRevision >= SAVED_AT_ONCE) {
+    void state.put(key, Buffer.concat(unsaved));
+    [unsaved, savedRevision] = [[], revision];
+  }
+  return written;
+}
+
+function keep([, text, value]: Put): void {
+  const name = encodeUtf8(text);
+  const found = keys.find(name);
+  revision += 1;
+  keys.append(found === NO_KEY ? keys.add(name) : found, revision, 0, revision, 1, value.length);
 }
 
 const server = new WebSocketServer({ host: "127.0.0.1", port: ports[index]!, perMessageDeflate: false });
@@ -46,7 +81,7 @@ async function lead(): Promise<void> {
   const others = await Promise.all(ports.slice(1).map(dial));
   type Burst = { readonly answers: Map<WebSocket, number[]>; written: number };
   const underWay = new Map<number, Burst>();
-  let waiting: [WebSocket, [id: number, key: string, value: Uint8Array][]][] = [];
+  let waiting: [WebSocket, Put[]][] = [];
   let sequence = 0;
   let writing = false;
 
@@ -69,12 +104,13 @@ async function lead(): Promise<void> {
       }
       const id = (sequence = (sequence + 1) >>> 0);
       underWay.set(id, { answers, written: 0 });
-      const packed = pack(taken.map(([, puts]) => puts));
+      const bursts = taken.map(([, puts]) => puts);
+      const packed = pack(bursts);
       const frame = Buffer.allocUnsafe(4 + packed.length);
       frame.writeUInt32BE(id);
       packed.copy(frame, 4);
       for (const other of others) other.send(frame);
-      await write(packed);
+      await write(packed, bursts);
       settle(id);
     }
     writing = false;
@@ -82,7 +118,7 @@ async function lead(): Promise<void> {
   for (const other of others) other.on("message", (data: RawData) => settle((data as Buffer).readUInt32BE(0)));
   server.on("connection", (socket) => {
     socket.on("message", (data: RawData) => {
-      waiting.push([socket, unpack(data as Buffer) as [number, string, Uint8Array][]]);
+      waiting.push([socket, unpack(data as Buffer) as Put[]]);
       if (!writing) void turn();
     });
   });

@@ -14,9 +14,9 @@ const OTHERS: readonly LoadKind[] = [
   ...(["watch-one", "watch-many", "lease"] as const),
 ];
 
-export const PIPE: Contender = {
-  name: "raw pipe",
-  note: "raw pipe: sockets, msgpackr and one synchronous LevelDB write a burst on three nodes; no Raft, no revisions, nothing checked: the limit, not a store",
+const pipe = (title: string, note: string, flags: readonly string[]): Contender => ({
+  name: title,
+  note: `${title}: ${note}`,
   loader: [process.execPath, ...RUN_TS, LOADER],
   cannot: Object.fromEntries(OTHERS.map((kind) => [kind, "it knows puts alone"])),
   isFull: false,
@@ -31,7 +31,7 @@ export const PIPE: Contender = {
           isReady: () => answers(port),
           logFile: logFile(scratch, `${name}-p${i + 1}`),
           command: [
-            ...[process.execPath, ...RUN_TS, MEMBER, "--index", String(i)],
+            ...[process.execPath, ...RUN_TS, MEMBER, "--index", String(i), ...flags],
             ...["--ports", ports.join(","), "--dir", join(scratch.dir, `${name}-p${i + 1}`)],
           ],
         }),
@@ -43,7 +43,18 @@ export const PIPE: Contender = {
       replace: () => Promise.reject(new Error("the pipe has no membership calls")),
     };
   },
-};
+});
+
+export const PIPE: Contender = pipe(
+  "raw pipe",
+  "sockets, msgpackr and one synchronous LevelDB write a burst on three nodes; no Raft, no revisions, nothing checked: the limit, not a store",
+  [],
+);
+export const PIPE_WITH_KEYS: Contender = pipe(
+  "pipe with keys",
+  "the raw pipe, and each node also adds the keys to quorate's index and writes the bytes to a second database",
+  ["--keeps-keys"],
+);
 
 /** A server of sockets says to a plain request that it wants an upgrade: it listens. */
 function answers(port: number): Promise<boolean> {

@@ -50,6 +50,7 @@ function contenderAt(name: string, root: string): Contender {
   return {
     name,
     loader: [process.execPath, ...RUN_TS, join(root, "bench/quorate-load.ts")],
+    command: [process.execPath, mainOf(root)],
     cannot: {},
     isFull: true,
     start: (scratch, name, nodes) => start(scratch, name, nodes, { root }),

@@ -3,9 +3,10 @@ import Table from "cli-table3";
 import { medianInterval, shown } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Comparison, type Question, ratios, summary } from "./comparison.ts";
+import { PIPE, PIPE_WITH_KEYS } from "./pipe.ts";
 
 /** What quorate is held against, where it takes part. */
-const BASES = ["etcd", "baseline"];
+const BASES = ["etcd", "baseline", PIPE.name, PIPE_WITH_KEYS.name];
 /** Beyond it two medians of so few rounds say little. */
 const SPREAD_SHOWN = 0.1;
 

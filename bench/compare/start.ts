@@ -1,13 +1,20 @@
-/** A member that starts without data, until it answers. */
-import { cpuSeconds } from "../support/process-stats.ts";
+/** What it takes to start a member, and to run a command. */
+import { spawnSync } from "node:child_process";
+import { childrenSeconds, threadsSeconds } from "../support/process-stats.ts";
+import { cleanEnvironment, type Member } from "./cluster.ts";
 import type { Question } from "./comparison.ts";
 
-const START_SECONDS = 1;
+const START_SECONDS = 2;
 const STARTS = 5;
+/** Linux counts the time of ended processes in hundredths of a second. */
+const COMMANDS = 3;
+export const NEW_MEMBER = "a member without data";
+export const RESTART = "a member, again";
+export const COMMAND = "the command `get`";
 
 export const start: Question = {
   name: "start",
-  title: "a single member starts, until it answers",
+  title: "from the start of a process to its answer",
   columns: [
     { figure: "startMs", title: "ms" },
     { figure: "startCpuMs", title: "processor ms" },
@@ -17,14 +24,34 @@ export const start: Question = {
     const stores = comparison.contenders.filter(({ isFull }) => isFull);
     for (let i = 0; i < comparison.sizes.rounds * STARTS; i++) {
       for (const contender of stores) {
-        const startedAt = performance.now();
+        let startedAt = performance.now();
+        const add = (of: string, { pid }: Member): void => {
+          const figures = { startMs: performance.now() - startedAt, startCpuMs: threadsSeconds(pid) * 1_000 };
+          comparison.add("start", of, contender.name, figures);
+        };
         await comparison.withClusters([contender], 1, async ([running]) => {
-          const startMs = performance.now() - startedAt;
-          const startCpuMs = cpuSeconds(running!.cluster.members[0]!.pid) * 1_000;
-          comparison.add("start", "no data", contender.name, { startMs, startCpuMs });
+          const member = running!.cluster.members[0]!;
+          add(NEW_MEMBER, member);
+          await member.stop();
+          startedAt = performance.now();
+          member.start();
+          await member.ready();
+          add(RESTART, member);
+          if (contender.command === undefined) return;
+          comparison.add("start", COMMAND, contender.name, timed([...contender.command, "get", "a"], member));
         });
         comparison.progress?.done(START_SECONDS, `${contender.name}: started`);
       }
     }
   },
 };
+
+function timed([program, ...args]: readonly string[], { endpoint }: Member): Record<string, number> {
+  const [startedAt, before] = [performance.now(), childrenSeconds()];
+  for (let i = 0; i < COMMANDS; i++) {
+    const { status, stderr } = spawnSync(program!, [...args, "--endpoints", endpoint], { env: cleanEnvironment() });
+    if (status !== 0) throw new Error(`the command failed: ${stderr}`);
+  }
+  const startCpuMs = ((childrenSeconds() - before) * 1_000) / COMMANDS;
+  return { startMs: (performance.now() - startedAt) / COMMANDS, startCpuMs };
+}

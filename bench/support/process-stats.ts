@@ -1,5 +1,5 @@
 /** Memory and processor time of processes. Linux alone tells. */
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 
 /** Linux counts in hundredths. */
 const TICKS_PER_SECOND = 100;
@@ -15,10 +15,20 @@ export function writtenBytes(pid: number): number {
 }
 
 /** User and system time so far. */
-export function cpuSeconds(pid: number): number {
+export const cpuSeconds = (pid: number): number => userAndSystem(pid, 11);
+
+/** The same for the processes that this one has started, and that have ended. */
+export const childrenSeconds = (): number => userAndSystem(process.pid, 13);
+
+function userAndSystem(pid: number, field: number): number {
   // The name, in brackets, may hold anything.
   const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]!.split(" ");
-  return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND;
+  return (Number(fields[field]) + Number(fields[field + 1])) / TICKS_PER_SECOND;
+}
+
+/** Like `mainThreadSeconds`, for all threads that run. */
+export function threadsSeconds(pid: number): number {
+  return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + mainThreadSeconds(Number(thread)), 0);
 }
 
 /** Processor time of the main thread. Finer than `cpuSeconds`, but up to a few milliseconds late while the thread runs. */
