@@ -18,7 +18,7 @@ test("a caller that repeats a refused command at once does not keep the event lo
   await world.settle(replica.start([], () => Promise.reject(new Error("nobody asks"))));
   await world.runFor(100);
   let attempts = 0;
-  let attemptsBefore: number | undefined;
+  let attemptsBefore = Infinity;
   clock.defer(() => {
     attemptsBefore = attempts;
   });
