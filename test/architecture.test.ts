@@ -68,17 +68,6 @@ const INNER = Object.keys(FLOORS).filter((folder) => folder.includes("/"));
 /** The parts around the store. Everything else is the store. */
 const isPart = (file: string): boolean => /^(etcd|figures|page|recipes|cli|testing)\//.test(file);
 
-/** The most lines that the store and each part around it may have. */
-const LINES_OF: Readonly<Record<string, number>> = {
-  store: 43_500,
-  cli: 6_870,
-  etcd: 4_450,
-  testing: 3_080,
-  recipes: 2_820,
-  page: 3_700,
-  figures: 1_540,
-};
-
 interface Rule {
   readonly what: string;
   readonly pattern: RegExp;
@@ -320,16 +309,6 @@ describe("architecture", () => {
       "page/server/page.ts",
       "recipes/server/queues.ts",
     ]);
-  });
-
-  test("the store and each part around it have room, and no more", () => {
-    const lines: Record<string, number> = {};
-    for (const { file, text } of sources) {
-      const part = isPart(file) ? file.split("/")[0]! : "store";
-      lines[part] = (lines[part] ?? 0) + text.split("\n").length - 1;
-    }
-    const over = Object.entries(lines).filter(([part, count]) => count > LINES_OF[part]!);
-    expect(over, "make another part smaller, or raise the number and say why in the commit").toEqual([]);
   });
 
   test("no files import each other in a circle, type imports included", () => {

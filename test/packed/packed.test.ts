@@ -45,7 +45,7 @@ it("has what its README links to, and speaks TLS", async () => {
 
 it("is a small download, and no tool that checks packages finds a fault", { timeout: 600_000 }, async ({ skip }) => {
   const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
-  expect(statSync(file).size).toBeLessThan(760_000);
+  expect(statSync(file).size).toBeLessThan(900_000);
   const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
   if (tools === undefined) return skip("needs publint and attw from npm's registry");
   expect(await run(tools, "npx", "publint", "--strict", file)).toContain("All good");

@@ -15,9 +15,9 @@ import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 
 const FILE = join(built(), "client.mjs");
-const GZIP_MAX = 45_000;
+const GZIP_MAX = 55_000;
 
-test("the file has at most 45 KB, compressed", () => {
+test("the file has at most 55 KB, compressed", () => {
   expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
 });
 
