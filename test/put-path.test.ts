@@ -56,7 +56,7 @@ async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
 }
 
 /** What it is today. It was 411 in 90 before the layers that only passed a call on went. */
-const FUNCTIONS_MAX = 299;
+const FUNCTIONS_MAX = 300;
 const FILES_MAX = 74;
 
 test("a put is a walk through few functions and files", async () => {

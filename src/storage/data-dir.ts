@@ -152,7 +152,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
   const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES } = options;
-  const place: SegmentsOptions = { disk, path: WAL, segmentBytes };
+  const place: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
   const lock = options.lock ?? (await disk.lock());
   let opened: { close(): Promise<void> }[] = [];
   // Release the lock last: until then no other process may open the directory.
@@ -164,7 +164,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const databases = segments.map(({ database }) => database);
     opened.push(...databases);
     const { state: walState, recovered, records } = await recoverWal(databases, mark, checksum);
-    const values = await Values.open({ disk, checksum, segmentBytes }, segments, records);
+    const values = await Values.open({ disk, checksum, segmentBytes, log }, segments, records);
     opened.push(values);
     const state = await StateBackend.open({ disk, generation: walState.generation, checksum, values });
     opened.push(state);

@@ -5,6 +5,7 @@
  */
 import { StoreError } from "../base/errors.ts";
 import type { Database, Disk } from "../platform/disk.ts";
+import type { Logger } from "../platform/log.ts";
 import { firstPair } from "./read-ahead.ts";
 import { readRecordKey } from "./record.ts";
 
@@ -17,7 +18,11 @@ const BUFFER_SEGMENTS = 4;
  * has grown by this share of a segment.
  */
 const FOUND_SHARE = 1 / 16;
-/** The current segment may grow to this multiple of its size while the next one opens. After that, writes wait. */
+/**
+ * The current segment may grow to this multiple of its size while the next one opens. After that, writes wait for the
+ * next segment, and fail if it cannot be created. A segment must not outgrow `BUFFER_SEGMENTS`: LevelDB would replace
+ * its log file with a table, and the state reads its long values from that file.
+ */
 const GROWN_SEGMENTS = 2;
 
 const SEGMENT = /^\d+$/;
@@ -25,6 +30,9 @@ const SEGMENT = /^\d+$/;
 const LEFTOVER = /^\d+\.(new|gone)$/;
 /** The files that LevelDB creates in a folder before it looks for a database there. */
 const WITHOUT_RECORDS = /^(LOCK|LOG|LOG\.old)$/;
+
+const NOT_CREATED = "could not create the next WAL segment: the member retries, and stops if the current one gets full";
+const NOT_REMOVED = "could not remove a WAL segment: the member retries";
 
 interface Segment {
   readonly name: number;
@@ -63,6 +71,8 @@ export interface SegmentsOptions {
   readonly segmentBytes: number;
   /** Takes over the segments with values in use. Without it, the log removes all segments that it no longer needs. */
   readonly values?: SegmentKeeper | undefined;
+  /** Gets a warning when a segment cannot be created or removed. */
+  readonly log?: Logger | undefined;
 }
 
 export class Segments {
@@ -73,6 +83,10 @@ export class Segments {
   #openAt: number;
   #opening: Promise<void> | undefined;
   #next: Database | undefined;
+  /** An attempt to create the next segment has failed. */
+  #hasFailed = false;
+  /** The last segment whose failed removal was logged. The removal is retried with each record. */
+  #unremoved: number | undefined;
 
   /** `found` has at least one segment, in ascending order. */
   constructor(options: SegmentsOptions, found: readonly FoundSegment[]) {
@@ -84,14 +98,19 @@ export class Segments {
 
   /**
    * Writes one record. Resolves with its segment when it is on disk. One call at a time, in the order of the records.
+   * Rejects with the disk's error if the record needs a new segment that cannot be created.
    */
   async append(number: number, key: Uint8Array, value: Uint8Array): Promise<number> {
-    if (this.#current.bytes >= GROWN_SEGMENTS * this.#o.segmentBytes) await this.#opening;
+    if (this.#current.bytes >= GROWN_SEGMENTS * this.#o.segmentBytes) {
+      await this.#opening;
+      if (this.#hasFailed) this.#next ??= await makeSegment(this.#o, this.#current.name + 1);
+    }
     if (this.#next !== undefined) {
       this.#retire(this.#current, number - 1);
       this.#current = { name: this.#current.name + 1, database: this.#next, bytes: 0 };
       this.#o.values?.began(this.#current.name, this.#next);
       this.#next = undefined;
+      this.#hasFailed = false;
       this.#openAt = this.#o.segmentBytes;
     }
     const current = this.#current;
@@ -106,15 +125,24 @@ export class Segments {
     return this.#full.length > 0 && this.#full[0]!.last < oldest;
   }
 
-  /** Removes the segments that have only records older than `oldest`. One call at a time. */
+  /**
+   * Removes the segments that have only records older than `oldest`. One call at a time. Never rejects: if a segment
+   * cannot be removed, the next call retries.
+   */
   async release(oldest: number): Promise<void> {
-    const { disk, path, values } = this.#o;
+    const { disk, path, values, log } = this.#o;
     while (this.mayRelease(oldest)) {
       const { name, closed } = this.#full[0]!;
       const database = await closed;
-      if (values?.released(name, database) !== false) {
-        await database?.close();
-        await removeSegment(disk, `${path}/${name}`);
+      try {
+        if (values?.released(name, database) !== false) {
+          await database?.close();
+          await removeSegment(disk, `${path}/${name}`);
+        }
+      } catch (error) {
+        if (this.#unremoved !== name) log?.warn({ segment: name, error: String(error) }, NOT_REMOVED);
+        this.#unremoved = name;
+        return;
       }
       this.#full.shift();
     }
@@ -147,8 +175,10 @@ export class Segments {
   async #open(name: number): Promise<void> {
     try {
       this.#next = await makeSegment(this.#o, name);
-    } catch {
-      // Try again after another quarter of a segment. If the disk has failed, the next write reports it.
+    } catch (error) {
+      if (!this.#hasFailed) this.#o.log?.warn({ segment: name, error: String(error) }, NOT_CREATED);
+      this.#hasFailed = true;
+      // The cause may go away, such as too many open files. Retry after another quarter of a segment.
       this.#openAt = this.#current.bytes + this.#o.segmentBytes / 4;
     } finally {
       this.#opening = undefined;

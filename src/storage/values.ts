@@ -21,6 +21,7 @@ import { EMPTY, equalBytes, get32, put32, readCounter, viewOf, writeCounter } fr
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseLog, DatabaseWriter, Disk } from "../platform/disk.ts";
+import type { Logger } from "../platform/log.ts";
 import { recordKey } from "./record.ts";
 import { type FoundSegment, removeSegment, type SegmentKeeper } from "./segments.ts";
 
@@ -111,6 +112,8 @@ export interface ValuesOptions {
   readonly disk: Disk;
   readonly checksum: Checksum;
   readonly segmentBytes: number;
+  /** Gets a warning when a segment cannot be removed. */
+  readonly log?: Logger | undefined;
 }
 
 export class Values implements SegmentKeeper {
@@ -373,8 +376,12 @@ export class Values implements SegmentKeeper {
         this.#current = undefined;
       }
       this.#segments.delete(segment.name);
-      // If this fails, the next start removes the segment.
-      this.#removing = this.#removing.then(() => this.#remove(segment)).catch(() => {});
+      this.#removing = this.#removing
+        .then(() => this.#remove(segment))
+        .catch((error) => {
+          const fields = { path: pathOf(segment.name), error: String(error) };
+          this.#o.log?.warn(fields, "could not remove a segment of values: the next start removes it");
+        });
     }
     return this.#removing;
   }

@@ -3,8 +3,8 @@
  * `tail` gets the record's number. Entries are read from disk only at the start. While the member runs, the core has
  * them in memory. But the state reads its long values from the segments (values.ts).
  *
- * No append waits until `tail` has its number. While records follow one another, `tail` gets only one number in `NAME_MS`,
- * because a write for each record costs a single caller 2 to 17 % of its puts.
+ * An append does not wait until `tail` has its number, because that would make the put of a single caller a tenth
+ * slower. It waits for the number of the record before it. So `tail` is at most one record behind.
  *
  * Every record has the whole hard state. So recovery starts at the record with the first entry that is still in the
  * log, or at the newest record if the log is empty. If the note about a member (`noted`) is only in older records, the
@@ -18,7 +18,7 @@ import { LONG_VALUE } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type MemberId, type Term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Clock, Timer } from "../platform/clock.ts";
+import type { Clock } from "../platform/clock.ts";
 import type { Database } from "../platform/disk.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
 import type { HardState, PersistBatch } from "../raft/ready.ts";
@@ -38,8 +38,6 @@ import type { Segments } from "./segments.ts";
 import type { Tail, TailMark } from "./tail.ts";
 import type { Values } from "./values.ts";
 
-/** `tail` gets the number of a record after this time at most. */
-const NAME_MS = 20;
 /** The most bytes of memory that are kept for the next record. 100 puts of 64 KiB make records of 1 to 3 MiB. */
 const ROOM_BYTES = 4 << 20;
 
@@ -98,10 +96,8 @@ export class Wal {
   #room: Uint8Array = new Uint8Array(0);
   #release: EntryId | undefined;
   #writing: Promise<void> | undefined;
-  /** The newest record that is on disk. */
-  #newest: TailMark;
-  /** Will write `#newest` to `tail`. Absent if `tail` has it. */
-  #naming: Timer | undefined;
+  /** Resolves when `tail` names the newest record. */
+  #named: Promise<void> = Promise.resolve();
   #collecting: Promise<void> | undefined;
   #failure: unknown;
   #closed: Promise<void> | undefined;
@@ -119,7 +115,6 @@ export class Wal {
     this.#values = values;
     this.#tail = tail;
     this.#state = state;
-    this.#newest = { number: state.number, crc: state.crc };
     this.#checksum = checksum;
     this.#clock = clock;
   }
@@ -161,23 +156,13 @@ export class Wal {
     if (this.#failure === undefined && this.#closed === undefined) await this.#syncTail();
   }
 
-  #syncTail(): Promise<void> {
-    if (this.#naming !== undefined) void this.#name();
-    return this.#sure(this.#tail.sync());
-  }
-
-  #name(): Promise<void> {
-    this.#naming?.cancel();
-    this.#naming = undefined;
-    return this.#sure(this.#tail.write(this.#newest));
-  }
-
-  /** If `tail` cannot be written, the log takes no more records. */
-  #sure(done: Promise<void>): Promise<void> {
-    done.catch((error) => {
+  async #syncTail(): Promise<void> {
+    try {
+      await this.#tail.sync();
+    } catch (error) {
       this.#failure ??= error;
-    });
-    return done;
+      throw error;
+    }
   }
 
   sizeBytes(): Promise<number> {
@@ -200,7 +185,6 @@ export class Wal {
     // The caller of `append` gets the error.
     await this.#writing?.catch(() => {});
     await this.#collecting;
-    if (this.#naming !== undefined) void this.#name();
     const ends = await Promise.allSettled([this.#tail.close(), this.#segments.close()]);
     for (const end of ends) if (end.status === "rejected") throw end.reason;
   }
@@ -295,9 +279,8 @@ export class Wal {
       const startedAt = this.#clock?.now() ?? 0;
       const segment = await this.#segments.append(state.number, key, bytes);
       if (this.#clock !== undefined) this.onFsync?.((this.#clock.now() - startedAt) / 1000);
-      this.#newest = { number: state.number, crc };
-      if (this.#clock === undefined) await this.#name();
-      else this.#naming ??= this.#clock.after(NAME_MS, () => void this.#name());
+      await this.#named;
+      this.#named = this.#tail.write({ number: state.number, crc });
       let at = entriesAt;
       for (const { data } of batch.entries) {
         at += ENTRY_HEAD_BYTES;
@@ -317,7 +300,7 @@ export class Wal {
   #collect(oldest: number): void {
     this.#collecting = this.#syncTail()
       .then(() => this.#segments.release(oldest))
-      .catch(() => {}) // a segment that could not be removed is tried again with the next record
+      .catch(() => {}) // `tail` has failed, and the next append reports that
       .finally(() => {
         this.#collecting = undefined;
       });

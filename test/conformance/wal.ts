@@ -77,9 +77,8 @@ export function walSuite(name: string, create: DiskFactory): void {
       return value;
     }
 
-    test("records that follow one another give tail one number in 20 ms, and a sync gives it the newest at once", async () => {
-      const clock = new VirtualClock();
-      const { wal } = await open(undefined, clock);
+    test("tail is at most one record behind the log, even if no time passes", async () => {
+      const { wal } = await open(undefined, new VirtualClock());
       const named = async (): Promise<number> => {
         const { tail, mark } = await Tail.open(disk, "tail", checksum);
         await tail.close();
@@ -87,18 +86,14 @@ export function walSuite(name: string, create: DiskFactory): void {
       };
       await wal.syncTail(); // the start has written a record too
       const before = await named();
-      for (let term = 1; term <= 3; term++) await wal.append(batch(hard(term, 0)));
-      expect(await named()).toBe(before);
-      expect(clock.nextTime()).toBe(20);
-      clock.runNext();
-      await expect.poll(named).toBe(before + 3);
-      expect(clock.nextTime()).toBeUndefined();
-      await wal.append(batch(hard(4, 0)));
+      for (let term = 1; term <= 5; term++) await wal.append(batch(hard(term, 0)));
+      expect(await named()).toBeGreaterThanOrEqual(before + 4);
+      await wal.append(batch(hard(6, 0)));
       await wal.syncTail();
-      expect(await named()).toBe(before + 4);
-      await wal.append(batch(hard(5, 0)));
+      expect(await named()).toBe(before + 6);
+      await wal.append(batch(hard(7, 0)));
       await dir?.close();
-      expect(await named()).toBe(before + 5);
+      expect(await named()).toBe(before + 7);
     });
 
     test("a new log is empty, and each start is a new incarnation", async () => {
