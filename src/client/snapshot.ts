@@ -73,8 +73,9 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
 
   /**
    * Reads the next part. Rejects with `TOO_MANY_REQUESTS` if others are taking snapshots of that member, with
-   * `CONNECTION_LOST` or `STOPPED` if the member is lost half-way, and with `STATE_CORRUPT` if the member finds its own
-   * state damaged. After an error, the parts read so far are no valid snapshot.
+   * `CONNECTION_LOST` or `STOPPED` if the member is lost half-way, with `UNAVAILABLE` if it installs a snapshot of the
+   * leader meanwhile, and with `STATE_CORRUPT` if the member finds its own state damaged. After an error, the parts read
+   * so far are no valid snapshot.
    */
   async next(): Promise<IteratorResult<Uint8Array, undefined>> {
     if (this.#reading) throw malformedRequest("a snapshot has one reader at a time");

@@ -33,7 +33,7 @@ import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import { Raft, type RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { DataDir } from "../storage/data-dir.ts";
-import type { StateBackend, StateSnapshot } from "../storage/state-backend.ts";
+import { installingSnapshot, type StateBackend, type StateSnapshot } from "../storage/state-backend.ts";
 import { PeerMesh, type PeerMeshOptions } from "../transport/peers.ts";
 import { Applier, type ApplierHost } from "./applier.ts";
 import { OTHER_DATA, otherData, randomId, withWayBack } from "./bootstrap.ts";
@@ -401,20 +401,20 @@ export class Replica {
     await new Promise<void>((resolve) => this.atBoundary(resolve));
     const { index } = this.machine.applied;
     await this.#flush();
-    if (this.#state.appliedIndex < index) {
-      throw new StoreError("UNAVAILABLE", {
-        message: "quorate: this member is installing a snapshot of another member: try again, or ask another member",
-      });
-    }
+    if (this.#state.appliedIndex < index) throw installingSnapshot();
     return this.#state.snapshot();
   }
 
-  /** Frees the disk space of dropped revisions. */
+  /** Frees the disk space of dropped revisions. Throws `UNAVAILABLE` while the member installs a snapshot. */
   async reclaim(): Promise<void> {
     // Each flush empties only one segment of long values, so repeat it.
-    do await this.#flush();
-    while (this.#state.wantsFlush);
+    do {
+      await this.#flush();
+      // A paused flusher returns at once. The loop would never yield, and the installation could never finish.
+      if (this.#flusher.isPaused) throw installingSnapshot();
+    } while (this.#state.wantsFlush);
     await this.#space.reclaim();
+    if (!this.isRunning) throw new StoreError("STOPPED");
   }
 
   async #flush(): Promise<void> {

@@ -113,6 +113,13 @@ export function generationsInUse(disk: Disk): ReadonlySet<number> {
 
 export const statePath = (generation: number): string => `state-${generation}`;
 
+/** The error for a call that needs the state while a received snapshot replaces it. */
+export function installingSnapshot(): StoreError {
+  return new StoreError("UNAVAILABLE", {
+    message: "quorate: this member is installing a snapshot of another member: try again, or ask another member",
+  });
+}
+
 export interface OpenStateOptions {
   readonly disk: Disk;
   readonly generation: number;
@@ -169,6 +176,7 @@ export class StateBackend {
   #flushed: Promise<void> = Promise.resolve();
   #failure: unknown;
   #closed: Promise<void> | undefined;
+  #isReplaced = false;
 
   private constructor(
     { disk, generation, checksum, values, recordBytes = 0, space = new Space(), blocks }: OpenStateOptions,
@@ -246,6 +254,7 @@ export class StateBackend {
 
   /** This state, which came as a snapshot, replaces `old`. It has its long values in its own database. */
   replaces(old: StateBackend): void {
+    old.#isReplaced = true;
     this.#values = old.#values;
     this.#values?.forget();
   }
@@ -470,9 +479,10 @@ export class StateBackend {
     return {
       index: pin.meta.index,
       term: pin.meta.term,
-      stream: (session, takesBlocks) => streamOf(pin.snapshot, path, session, checksum, whole, takesBlocks),
-      async read(key) {
-        const pair = await firstPair(pin.snapshot.iterate({ gte: key }));
+      stream: (session, takesBlocks) =>
+        this.#streamWhileOpen(streamOf(pin.snapshot, path, session, checksum, whole, takesBlocks)),
+      read: async (key) => {
+        const pair = await this.#whileOpen(() => firstPair(pin.snapshot.iterate({ gte: key })));
         if (pair === undefined || !equalBytes(pair[0], key)) return undefined;
         const value = openRecord(key, pair[1], checksum);
         if (value === undefined) throw damagedRecord(path, key);
@@ -488,7 +498,7 @@ export class StateBackend {
   }
 
   async sizeBytes(): Promise<number> {
-    return (await this.#database.sizeBytes()) + (this.#values?.bytes ?? 0);
+    return (await this.#whileOpen(() => this.#database.sizeBytes())) + (this.#values?.bytes ?? 0);
   }
 
   /**
@@ -500,10 +510,15 @@ export class StateBackend {
     if (!goesOn()) return false;
     this.droppedBytes = 0;
     await this.sweep();
-    return this.#space.reclaim(this.#database, this.#meta.tally.highestMain + 1, goesOn);
+    try {
+      return await this.#space.reclaim(this.#database, this.#meta.tally.highestMain + 1, goesOn);
+    } catch (error) {
+      if (this.#closed === undefined) throw error;
+      return false;
+    }
   }
 
-  /** Closes without a flush. Open snapshots end with an error. Safe to call twice. */
+  /** Closes without a flush. Open snapshots fail with `STOPPED`, or `UNAVAILABLE` after `replaces`. Safe to call twice. */
   close(): Promise<void> {
     this.#closed ??= this.#flushed
       .then(() => this.#database.close())
@@ -528,7 +543,26 @@ export class StateBackend {
 
   /** A received snapshot may replace this state during a read. Then the state is closed, and its long values are removed. */
   #requireOpen(): void {
-    if (this.#closed !== undefined) throw new StoreError("STOPPED");
+    if (this.#closed !== undefined) throw this.#isReplaced ? installingSnapshot() : new StoreError("STOPPED");
+  }
+
+  /** If the state is closed during a read, the database's result or error says nothing about the data or the disk. */
+  async #whileOpen<T>(read: () => Promise<T>): Promise<T> {
+    try {
+      return await read();
+    } finally {
+      this.#requireOpen();
+    }
+  }
+
+  async *#streamWhileOpen(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      yield* chunks;
+    } catch (error) {
+      this.#requireOpen();
+      throw error;
+    }
+    this.#requireOpen();
   }
 
   #storedRevision(main: number, sub: number): RevisionRecord | undefined {

@@ -574,7 +574,7 @@ describe(`long values (seed ${seed})`, () => {
     next.replaces(state);
     await state.close();
     await next.sweep();
-    await expect(chunks.next()).rejects.toMatchObject({ code: "STOPPED" });
+    await expect(chunks.next()).rejects.toMatchObject({ code: "UNAVAILABLE" });
     await next.close();
     await values.close();
   });
@@ -600,7 +600,7 @@ describe(`long values (seed ${seed})`, () => {
     await next.sweep();
     // The value of revision 21 is short.
     for (const main of [2, 21]) {
-      expect(() => state.readRevision(main, 0)).toThrow(expect.objectContaining({ code: "STOPPED" }));
+      expect(() => state.readRevision(main, 0)).toThrow(expect.objectContaining({ code: "UNAVAILABLE" }));
     }
     await next.close();
     await values.close();
