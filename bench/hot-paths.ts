@@ -2,7 +2,7 @@
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../src/base/ids.ts";
-import type { RevisionRecord } from "../src/base/long-record.ts";
+import { LongRecord, type RevisionRecord } from "../src/base/long-record.ts";
 import type { Envelope } from "../src/machine/command.ts";
 import { decodeEnvelope, encodeEnvelope } from "../src/machine/entry-codec.ts";
 import { type Machine, MachineLoader } from "../src/machine/machine.ts";
@@ -46,6 +46,10 @@ function memoryState(): StateStore {
     read: (key) => records.get(name(key)),
     write: (key, value) => void records.set(name(key), value),
     readRevision: (main, sub) => revisions.get(placeOf(main, sub)),
+    readRevisionHead: (main, sub) => {
+      const record = revisions.get(placeOf(main, sub));
+      return record instanceof LongRecord ? record.head : record;
+    },
     writeRevision: (main, sub, record) => void revisions.set(placeOf(main, sub), record),
     checksum: (bytes) => crc32(bytes),
     dropRevision: (main, sub) => void revisions.delete(placeOf(main, sub)),

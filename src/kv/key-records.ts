@@ -120,7 +120,7 @@ export class KeyRecords {
     return this.#word(key, record, SUB) % LEASED;
   }
 
-  /** Whether the key was put on a lease. The stored record says which lease. */
+  /** Whether the key was put on a lease. `Store.leaseOf` says which lease. */
   isLeased(key: number, record: number): boolean {
     return this.#word(key, record, SUB) >= LEASED;
   }

@@ -26,6 +26,10 @@ export interface RecordStore {
   pack(main: number, sub: number): PackedKeyValue;
   /** Like `read`, but the caller may keep and change the bytes. */
   readOwn(main: number, sub: number, key: Uint8Array): Change;
+  /** Like `read`, but only for puts, and the value is empty. The caller may keep and change the key. */
+  readWithoutValue(main: number, sub: number): KeyValue;
+  /** The lease in the newest record of a key, from memory. `key` is the key's number in the index. */
+  currentLease(key: number): LeaseId;
   /** Returns the record, which only `changeOf` can read. `key` is the key's number in the index. */
   put(key: number, kv: KeyValue, sub: number): RevisionRecord;
   tombstone(key: number, name: Uint8Array, main: number, sub: number, expired: boolean): Uint8Array;
@@ -132,7 +136,7 @@ export class Store {
     const live = version !== 0;
     const requested = request.prevKv === true && room.wanted;
     const previous =
-      live && (requested || request.ignoreValue || request.ignoreLease)
+      live && (requested || request.ignoreValue)
         ? this.records.read(keys.mainOf(key, newest), keys.subOf(key, newest))
         : undefined;
     const kv: KeyValue = {
@@ -141,7 +145,11 @@ export class Store {
       modRevision: main,
       version: version + 1,
       value: request.ignoreValue ? (previous?.value ?? EMPTY) : request.value,
-      lease: request.ignoreLease ? (previous?.lease ?? NO_LEASE) : ((request.lease ?? NO_LEASE) as LeaseId),
+      lease: request.ignoreLease
+        ? live
+          ? this.leaseOf(key, newest)
+          : NO_LEASE
+        : ((request.lease ?? NO_LEASE) as LeaseId),
     };
     if (key === NO_KEY) key = keys.add(request.key);
     const record = this.records.put(key, kv, sub);
@@ -189,6 +197,19 @@ export class Store {
   exists(name: Uint8Array, at: number): boolean {
     const key = this.keys.find(name);
     return key !== NO_KEY && this.keys.findLive(key, at) >= 0;
+  }
+
+  /** The lease in a record of a key. Does not read the value. */
+  leaseOf(key: number, record: number): LeaseId {
+    const { keys, records } = this;
+    const lease = this.#leaseInMemory(key, record);
+    return lease ?? records.readWithoutValue(keys.mainOf(key, record), keys.subOf(key, record)).lease;
+  }
+
+  /** `undefined` if only the stored record names the lease, because the key has changed since. */
+  #leaseInMemory(key: number, record: number): LeaseId | undefined {
+    if (!this.keys.isLeased(key, record)) return NO_LEASE;
+    return record === this.keys.countOf(key) - 1 ? this.records.currentLease(key) : undefined;
   }
 
   /** The first `max` keys of a span, ascending. Not for a single key. */
@@ -263,27 +284,25 @@ export class Store {
     return { kind: "range", revision: current, kvs, more: false, count };
   }
 
-  /**
-   * The result of a request for keys only, from the index alone. `undefined` for a key on a lease, because only its
-   * record names the lease.
-   */
+  /** The result of a request for keys only, from memory alone. `undefined` if the record must be read. */
   #named(key: number, record: number, { keysOnly }: RangeRequest): KeyValue | undefined {
     const { keys } = this;
-    if (keysOnly !== true || keys.isLeased(key, record)) return undefined;
+    const lease = keysOnly === true ? this.#leaseInMemory(key, record) : undefined;
+    if (lease === undefined) return undefined;
     return {
       key: keys.nameOf(key),
       createRevision: keys.createOf(key, record) as Revision,
       modRevision: keys.mainOf(key, record) as Revision,
       version: keys.versionOf(key, record),
       value: EMPTY,
-      lease: NO_LEASE,
+      lease,
     };
   }
 
   /** With `ownKey`, the caller may keep and change the bytes of the result. */
   #read(main: number, sub: number, { keysOnly }: RangeRequest, ownKey?: Uint8Array): KeyValue {
-    const kv = ownKey === undefined ? this.records.read(main, sub) : this.records.readOwn(main, sub, ownKey);
-    return keysOnly ? withoutValue(kv) : kv;
+    if (keysOnly) return this.records.readWithoutValue(main, sub);
+    return ownKey === undefined ? this.records.read(main, sub) : this.records.readOwn(main, sub, ownKey);
   }
 
   /**

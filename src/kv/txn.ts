@@ -107,13 +107,11 @@ function difference(store: Store, compare: Compare, key: number, record: number,
     case "mod":
       return keys.mainOf(key, record) - compare.modRevision;
     case "value":
-    case "lease": {
       budget.left -= 1;
-      const kv = store.records.read(keys.mainOf(key, record), keys.subOf(key, record));
-      return compare.target === "value"
-        ? compareBytes(kv.value, compare.value)
-        : compareLeases(kv.lease, compare.lease);
-    }
+      return compareBytes(store.records.read(keys.mainOf(key, record), keys.subOf(key, record)).value, compare.value);
+    case "lease":
+      budget.left -= 1;
+      return compareLeases(store.leaseOf(key, record), compare.lease);
   }
 }
 

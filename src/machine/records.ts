@@ -226,13 +226,24 @@ export class StateRecords implements RecordStore {
     return decodeRevision(main, this.#record(main, sub), HEADROOM, key);
   }
 
+  readWithoutValue(main: number, sub: number): KeyValue {
+    const head = this.#store.readRevisionHead(main, sub);
+    if (head === undefined) throw missing(main, sub);
+    const kv = decodeRevision(main, head, HEADROOM);
+    return { ...kv, key: copyBytes(kv.key), value: EMPTY };
+  }
+
+  currentLease(key: number): LeaseId {
+    return this.#lessor.leaseOf(key);
+  }
+
   pack(main: number, sub: number): PackedKeyValue {
     return new PackedPut(main, this.#record(main, sub));
   }
 
   #record(main: number, sub: number): RevisionRecord {
     const record = this.#store.readRevision(main, sub);
-    if (record === undefined) throw malformed(`revision ${main}.${sub} is missing`);
+    if (record === undefined) throw missing(main, sub);
     return record;
   }
 
@@ -580,6 +591,10 @@ function idOf<T>(key: Uint8Array, read: (reader: ByteReader) => T): T {
 
 function malformed(what: string, cause?: unknown): StoreError {
   return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is damaged: ${what}`, cause });
+}
+
+function missing(main: number, sub: number): StoreError {
+  return malformed(`revision ${main}.${sub} is missing`);
 }
 
 function tooNew(what: string, format: number): StoreError {

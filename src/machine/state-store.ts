@@ -17,6 +17,8 @@ export interface StateStore {
   // `KEY_SPACE.revision`, `main` and `sub`.
   /** Like `read`, but `HEADROOM` bytes come before the value. The bytes belong to the store: do not change them. */
   readRevision(main: number, sub: number): RevisionRecord | undefined;
+  /** Like `readRevision`, but the bytes may end before the value of a `LongRecord`, which saves reading that value. */
+  readRevisionHead(main: number, sub: number): Uint8Array | undefined;
   /**
    * The revision must be higher than all before. The record begins with `HEADROOM` bytes for the checksum, and must not
    * change afterwards. If the value of a `LongRecord` is a part of a log entry, it is not written again.

@@ -291,6 +291,17 @@ export class StateBackend {
     return record === ABSENT ? undefined : record;
   }
 
+  readRevisionHead(main: number, sub: number): Uint8Array | undefined {
+    this.#requireOpen();
+    const block = this.#blockOf(main, sub);
+    if (block?.refers === true) {
+      const record = this.#recordIn(block, main, sub);
+      return record?.slice(0, isApart(record) ? -POINTER_BYTES : record.length);
+    }
+    const record = this.readRevision(main, sub);
+    return record instanceof LongRecord ? record.head : record;
+  }
+
   /**
    * Reads flushed revisions in bulk, beginning with this one, so that the next reads find them in memory. Returns their
    * number. A damaged revision is left out, and the caller that reads it gets the error.
@@ -569,15 +580,20 @@ export class StateBackend {
     this.#requireOpen();
     const block = this.#blockOf(main, sub);
     if (block === undefined) return this.#stored(revisionKey(main, sub));
-    const place = block.placeOf(main, sub);
-    if (block.isDropped(place)) return undefined;
-    const opened = this.#open(block);
-    if (opened === undefined) return undefined;
-    const record = recordIn(opened, place);
+    const record = this.#recordIn(block, main, sub);
+    if (record === undefined) return undefined;
     const whole = this.#whole(record);
     if (whole === undefined) throw damagedRecord(statePath(this.generation), revisionKey(main, sub));
     // Return a copy. A view would keep the whole block in memory.
     return whole === record ? record.slice() : whole;
+  }
+
+  /** A view of the block. */
+  #recordIn(block: Block, main: number, sub: number): Uint8Array | undefined {
+    const place = block.placeOf(main, sub);
+    if (block.isDropped(place)) return undefined;
+    const opened = this.#open(block);
+    return opened && recordIn(opened, place);
   }
 
   #open(block: Block): Uint8Array | undefined {

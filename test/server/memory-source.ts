@@ -1,6 +1,6 @@
 /** A store over records in memory, for watches to read, and beside it everything that ever changed, in one plain list. */
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
-import { NO_LEASE, revision } from "../../src/base/ids.ts";
+import { type LeaseId, NO_LEASE, revision } from "../../src/base/ids.ts";
 import { Compactor } from "../../src/kv/compaction.ts";
 import { KeyIndex } from "../../src/kv/key-index.ts";
 import { runSlice } from "../../src/kv/slices.ts";
@@ -32,6 +32,14 @@ class MemoryRecords implements RecordStore {
   readOwn(main: number, sub: number, key: Uint8Array): KeyValue {
     const kv = this.read(main, sub);
     return { ...kv, key, value: kv.value.slice() };
+  }
+  readWithoutValue(main: number, sub: number): KeyValue {
+    const kv = this.read(main, sub);
+    return { ...kv, key: kv.key.slice(), value: EMPTY };
+  }
+  /** `MemorySource` puts no key on a lease. */
+  currentLease(): LeaseId {
+    return NO_LEASE;
   }
   put(_key: number, kv: KeyValue, sub: number): Uint8Array {
     this.all.set(`${kv.modRevision}.${sub}`, { main: kv.modRevision, sub, kv });

@@ -394,6 +394,34 @@ describe(`long values (seed ${seed})`, () => {
     expect(equalBytes(record.value, new Uint8Array(LONG_VALUE).fill(7))).toBe(true);
   });
 
+  test("are not read if the caller needs only the head of the record", async () => {
+    const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
+    await createState(disk, "state-1", at(0, 1), [], checksum);
+    const short = payloadOf(3, 10);
+    const expectHeads = (state: StateBackend): void => {
+      expect(payloadIn(state.readRevisionHead(2, 0))).toEqual(payloadOf(2, LONG_VALUE).subarray(0, HEAD_BYTES));
+      expect(payloadIn(state.readRevisionHead(3, 0))).toEqual(short);
+      expect(state.readRevisionHead(4, 0)).toBeUndefined();
+    };
+    const first = await open(disk);
+    await first.state.scan(() => {});
+    writeLong(first.state, 2);
+    first.state.writeRevision(3, 0, recordOf(short));
+    expectHeads(first.state);
+    await first.state.flush(at(1, 1));
+    await first.state.close();
+    await first.values.close();
+    const { state, values } = await open(disk);
+    await state.scan(() => {});
+    const reads = vi.spyOn(values, "read");
+    expectHeads(state);
+    expect(reads).not.toHaveBeenCalled();
+    expect(state.readRevision(2, 0)?.length).toBe(RECORD_BYTES);
+    expect(reads).toHaveBeenCalledOnce();
+    await state.close();
+    await values.close();
+  });
+
   test("are found if they were put later in a transaction than other keys", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);

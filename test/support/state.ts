@@ -41,6 +41,10 @@ export class MemoryState implements StateStore {
   }
 
   readRevision(main: number, sub: number): Uint8Array | undefined {
+    return this.readRevisionHead(main, sub);
+  }
+
+  readRevisionHead(main: number, sub: number): Uint8Array | undefined {
     const payload = this.records.get(nameOf(revisionKey(main, sub)));
     return payload === undefined ? undefined : roomyRecord(payload);
   }
