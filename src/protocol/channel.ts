@@ -43,6 +43,11 @@ export interface WatchStreamOptions {
   readonly requireLeader?: boolean | undefined;
   /** An etcd client reads the watch, so progress is reported only when etcd would report it. */
   readonly asEtcd?: boolean | undefined;
+  /**
+   * Watchers without `progressNotify` get a progress notification if automatic compaction would otherwise pass the
+   * revision at which their client resumes (docs/decisions/0034).
+   */
+  readonly unrequestedProgress?: boolean | undefined;
   /** How many bytes the server may send before the client has consumed them. */
   readonly windowBytes?: number | undefined;
 }

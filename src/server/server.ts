@@ -143,7 +143,7 @@ export class Server implements Service {
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
       watch: (outlet, watch, user) => this.#watches.open(outlet, watch, user),
     });
-    this.#watches = new Watches({ ...on, observe: (...asked) => this.#queues.observe(...asked) });
+    this.#watches = new Watches({ ...on, retention, observe: (...asked) => this.#queues.observe(...asked) });
     this.#status = new MemberStatus({ ...on, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
     this.#vitals = new Vitals({
@@ -213,7 +213,7 @@ export class Server implements Service {
     // End the callers that wait for a lock before the log ends: each has a key in the queue, and must still delete it.
     this.#queues.end(new StoreError("STOPPED"));
     await replica.drain();
-    this.#watches.end(new StoreError("STOPPED"));
+    this.#watches.shutDown();
     await this.#listeners.close();
     await replica.close();
   }

@@ -195,7 +195,7 @@ test("replayed events are stamped with their last revision: clients go on from t
       close() {},
     }),
   });
-  const caller = { timeoutMs: 1, requireLeader: false, apiVersion: "", isGateway: false, identity: 0 };
+  const caller = { timeoutMs: 1, requireLeader: false, apiVersion: "", userAgent: "", isGateway: false, identity: 0 };
   const call = { ...caller, writable: true, end() {} };
   const serving = watchHandler(service).open({ ...call, send: (response) => sent.push(response) });
   serving.receive({ kind: "create", key: bytes("a") });

@@ -13,8 +13,9 @@ export interface Stream extends AsyncIterable<Json> {
 export class GrpcClient implements Disposable {
   readonly #client: Client;
 
-  constructor(address: string) {
-    this.#client = new Client(address, credentials.createInsecure(), { "grpc.max_receive_message_length": -1 });
+  constructor(address: string, userAgent: string = "") {
+    const options = { "grpc.max_receive_message_length": -1, "grpc.primary_user_agent": userAgent };
+    this.#client = new Client(address, credentials.createInsecure(), options);
   }
 
   /** `names`: of the two messages. Rejects with grpc-js's `ServiceError`. */

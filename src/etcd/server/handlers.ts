@@ -12,6 +12,8 @@ export interface Caller {
   readonly isGateway: boolean;
   /** The version of etcd's API that the client names, such as "3.7", or "unknown". */
   readonly apiVersion: string;
+  /** The header `user-agent`, or "". */
+  readonly userAgent: string;
   readonly identity: Identity;
 }
 

@@ -14,6 +14,7 @@ export function callerOf(request: HttpRequest, service: Service, isGateway: bool
     requireLeader: named("hasleader") === "true",
     isGateway,
     apiVersion: named("client-api-version") ?? "unknown",
+    userAgent: headers["user-agent"] ?? "",
     identity: identityOf(named("token") ?? headers.authorization, request),
   };
   if (caller.requireLeader && service.isWithoutLeader) throw new StoreError("NO_LEADER");

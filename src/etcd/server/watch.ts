@@ -5,7 +5,7 @@ import type { WatchResponse } from "../../protocol/watch.ts";
 import type { Service } from "../../server/service.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import { type EtcdWatchRequest, WATCH } from "../messages.ts";
-import type { Streaming } from "./handlers.ts";
+import type { Caller, Streaming } from "./handlers.ts";
 
 /**
  * After a lost connection, some clients resume from the revision in the last header. Old events come in batches, so the
@@ -15,6 +15,14 @@ function stamped(response: WatchResponse): WatchResponse {
   const { header, events } = response;
   const last = events.at(-1)?.kv.modRevision ?? header.revision;
   return last < header.revision ? { ...response, header: { ...header, revision: revision(last) } } : response;
+}
+
+/**
+ * `watch_once()` and the locks of Python's etcd3 raise an error if a response has no event. That client never resumes a
+ * watch by itself, so it does not need progress notifications.
+ */
+function acceptsEmptyResponses({ userAgent }: Caller): boolean {
+  return !userAgent.includes("grpc-python");
 }
 
 export function watchHandler(service: Service): Streaming<EtcdWatchRequest, WatchResponse> {
@@ -36,7 +44,11 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Watc
       const flow: WatchFlow = new WatchFlow(
         {
           open: (outlet) => {
-            const options = { requireLeader: call.requireLeader, asEtcd: true };
+            const options = {
+              requireLeader: call.requireLeader,
+              asEtcd: true,
+              unrequestedProgress: acceptsEmptyResponses(call),
+            };
             return service.watch(outlet, options, call.identity);
           },
           deliver(response) {

@@ -184,7 +184,9 @@ export class WatchHub {
    */
   #tellBelow = 0;
   #compacted = -1;
-  /** Watchers that were not checked since the last compaction. */
+  /** Like `#tellBelow`, but set by `notifyBelow`. It also holds for streams with `unrequestedProgress`. */
+  #notifyBelow = 0;
+  /** Watchers that were not checked since the last compaction or `notifyBelow`. */
   #toTell: Iterator<Cursor> | undefined;
   #scheduled = false;
   #stopped = false;
@@ -218,8 +220,9 @@ export class WatchHub {
     return count;
   }
 
-  open(sink: WatchSink): ServerWatchStream {
-    const stream: ServerWatchStream = new ServerWatchStream(sink, {
+  /** With `unrequestedProgress`, watchers without `progressNotify` get the progress messages that they need to resume. */
+  open(sink: WatchSink, unrequestedProgress: boolean = false): ServerWatchStream {
+    const stream: ServerWatchStream = new ServerWatchStream(sink, unrequestedProgress, {
       create: (request, id, mayRead) => this.#create(stream, request, id, mayRead),
       remove: (cursor) => this.#remove(cursor),
       enqueue: (cursor) => this.#enqueue(cursor),
@@ -263,6 +266,20 @@ export class WatchHub {
         this.#enqueue(cursor);
       }
     }
+  }
+
+  /** Sends a progress message to each synced watcher whose client knows only revisions below `revision`. */
+  notifyBelow(revision: number): void {
+    if (revision <= this.#notifyBelow) return;
+    this.#notifyBelow = revision;
+    this.#toTell = this.#cursors();
+    this.#schedule();
+  }
+
+  /** Like `notifyBelow` with the newest revision, but finishes in this turn, because the streams end next. */
+  notifyBeforeStop(): void {
+    this.#notifyBelow = this.#seen;
+    for (const cursor of this.#cursors()) if (cursor.synced) this.#tell(cursor);
   }
 
   /** Does not tell the clients. */
@@ -349,7 +366,7 @@ export class WatchHub {
   /** Sends a progress message if it is due. The watcher has seen everything up to `#seen`. */
   #tell(cursor: Cursor): void {
     const { stream } = cursor;
-    if (!cursor.progressNotify || cursor.sentRevision >= this.#tellBelow || this.#seen <= cursor.sentRevision) return;
+    if (this.#seen <= cursor.sentRevision || !this.#needsProgress(cursor)) return;
     if (stream.writable) {
       cursor.sentRevision = this.#seen;
       stream.send(cursor.id, this.#seen, {});
@@ -359,6 +376,14 @@ export class WatchHub {
     cursor.synced = false;
     cursor.next = Math.max(cursor.next, this.#seen + 1);
     stream.wait(cursor);
+  }
+
+  #needsProgress({ progressNotify, sentRevision, start, stream }: Cursor): boolean {
+    if (progressNotify) return sentRevision < this.#tellBelow || sentRevision < this.#notifyBelow;
+    if (!stream.unrequestedProgress) return false;
+    // Without a start revision, etcd's Go client resumes at the revision of the `created` response, not after it.
+    const resumeAt = start > 0 ? sentRevision + 1 : sentRevision;
+    return sentRevision < this.#notifyBelow || resumeAt < this.#compacted;
   }
 
   #match(): void {
@@ -588,6 +613,8 @@ interface StreamHost {
 
 /** The watchers of one client's stream. */
 export class ServerWatchStream {
+  /** @internal */
+  readonly unrequestedProgress: boolean;
   readonly #sink: WatchSink;
   readonly #host: StreamHost;
   readonly #cursors = new Map<number, Cursor>();
@@ -597,7 +624,8 @@ export class ServerWatchStream {
   #timer: Timer | undefined;
   #closed = false;
 
-  constructor(sink: WatchSink, host: StreamHost) {
+  constructor(sink: WatchSink, unrequestedProgress: boolean, host: StreamHost) {
+    this.unrequestedProgress = unrequestedProgress;
     this.#sink = sink;
     this.#host = host;
   }

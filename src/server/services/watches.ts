@@ -13,8 +13,9 @@ import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
 import type { Part } from "../../replica/parts.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { Retention } from "../keepers/compactor.ts";
 import type { Logins } from "./logins.ts";
-import { WatchHub } from "./watch-hub.ts";
+import { WatchHub, type WatchSink } from "./watch-hub.ts";
 import { WatchRights } from "./watch-rights.ts";
 
 /**
@@ -23,12 +24,20 @@ import { WatchRights } from "./watch-rights.ts";
  */
 const LOOKS_WITHOUT_LEADER = 3;
 
+/**
+ * The retention is divided into this many periods. A watcher that got nothing for a whole period gets a progress
+ * notification at its end. So the revision at which a client would resume stays in the newer half of the history.
+ */
+const PERIODS_PER_RETENTION = 4;
+
 export interface WatchesOptions {
   readonly replica: Replica;
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly watchProgressIntervalMs?: number | undefined;
+  /** The history that automatic compaction keeps. `undefined` if it is off. */
+  readonly retention: Retention | undefined;
   /** A larger message is split if the watcher asked for fragments. */
   readonly maxMessageBytes: number;
   /** The most watchers, and the most streams, of all connections together. */
@@ -59,6 +68,8 @@ export class Watches implements Part {
   /** All watchers of a change get the same header. */
   #header: ResponseHeader | undefined;
   #looks = 0;
+  /** When the current period began (`PERIODS_PER_RETENTION`). */
+  #period = { atMs: 0, revision: 0 };
   /** The users' `permissions` when all watchers were last checked. Each change of users makes a new object. */
   #version: object;
   /** Streams that were refused or ended because there were too many streams, watchers or waiting requests. */
@@ -91,7 +102,12 @@ export class Watches implements Part {
   }
 
   start(): void {
-    this.#timer = this.#o.clock.every(this.#o.electionTimeoutMs, () => this.#look());
+    const { clock, electionTimeoutMs, replica } = this.#o;
+    this.#period = { atMs: clock.now(), revision: replica.machine.revision };
+    this.#timer = clock.every(electionTimeoutMs, () => {
+      this.#look();
+      this.#notifyQuietWatchers();
+    });
   }
 
   applied(): void {
@@ -113,7 +129,7 @@ export class Watches implements Part {
   /** If the stream is refused, `outlet.ended` gets the reason in a later turn. */
   open(
     outlet: WatchOutlet,
-    { requireLeader = false, asEtcd = false }: WatchStreamOptions,
+    { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
     identity: Identity,
   ): ServedWatch {
     const { clock, replica } = this.#o;
@@ -126,7 +142,7 @@ export class Watches implements Part {
       clock.defer(() => outlet.ended(error));
       return { request() {}, resume() {}, close() {} };
     }
-    const stream = this.#hub.open({
+    const sink: WatchSink = {
       get writable() {
         return outlet.writable;
       },
@@ -142,7 +158,9 @@ export class Watches implements Part {
           fragment: update.fragment,
           events: update.events,
         }),
-    });
+    };
+    // Without automatic compaction, a watch lasts as long as on etcd, and needs no response that etcd does not send.
+    const stream = this.#hub.open(sink, unrequestedProgress && this.#o.retention !== undefined);
     const rights = new WatchRights(this.#o, identity, stream, asEtcd);
     let observer: Pick<ServedWatch, "resume" | "close"> | undefined;
     const close = (): void => {
@@ -215,6 +233,12 @@ export class Watches implements Part {
     this.end(new StoreError("STOPPED", { cause }));
   }
 
+  /** The member shuts down. Clients get the newest revision first, so that they can stay away for a whole retention. */
+  shutDown(): void {
+    this.#hub.notifyBeforeStop();
+    this.end(new StoreError("STOPPED"));
+  }
+
   /** The member stops. */
   end(error: StoreError): void {
     this.#timer?.cancel();
@@ -240,6 +264,19 @@ export class Watches implements Part {
   #tooMany(): StoreError {
     this.refused += 1;
     return new StoreError("TOO_MANY_REQUESTS");
+  }
+
+  #notifyQuietWatchers(): void {
+    const { clock, replica, retention } = this.#o;
+    if (retention === undefined) return;
+    const [began, now] = [this.#period, { atMs: clock.now(), revision: replica.machine.revision }];
+    const elapsed =
+      retention.mode === "periodic"
+        ? (now.atMs - began.atMs) / retention.ms
+        : (now.revision - began.revision) / retention.revisions;
+    if (elapsed < 1 / PERIODS_PER_RETENTION) return;
+    this.#period = now;
+    this.#hub.notifyBelow(began.revision);
   }
 
   #look(): void {
