@@ -161,7 +161,7 @@ export class Leases {
 
   /**
    * Says how many seconds a lease has left, and with `keys` which keys are on it. If there is no such lease, `ttl` is
-   * -1; that is no error.
+   * -1; that is no error. This is a linearizable read, so it needs a quorum.
    */
   async timeToLive(
     id: LeaseId,

@@ -237,6 +237,22 @@ describe("a change of leaders", () => {
     await story.goneAt("a", 10_000);
   });
 
+  test("a deposed leader does not report the time to live of a lease that the new leader has revoked", async () => {
+    const story = new Leases(213);
+    const old = await story.leader();
+    const client = await story.client(...story.followers);
+    const { id } = await story.granted(client, 60);
+    story.cluster.pause(old, true);
+    story.isolate(old);
+    await story.world.runFor(3 * ELECTION_MS);
+    await story.settle(client.lease.revoke(id));
+    const server = story.cluster.server(old)!;
+    expect(server.leader().member).toBe(server.id);
+    const asked = failure(server.handle({ kind: "leaseTimeToLive", id }, { timeoutMs: 3_000 }));
+    story.cluster.pause(old, false);
+    expect(await story.settle(asked)).toMatchObject({ outcome: "rejected" });
+  });
+
   test("a keep-alive that a deposed leader took is acknowledged only by the one that keeps the lease now", async () => {
     const story = new Leases(212);
     const leader = await story.leader();

@@ -228,6 +228,7 @@ export class LeaseKeeper implements Part {
   async #timeToLive(id: LeaseId, keys: boolean, deadline: number): Promise<LeaseTimeToLiveResult> {
     const { clock, replica } = this.#o;
     const term = await this.#primary(deadline);
+    // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
     await replica.linearizable(deadline);
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
     await this.#within(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
