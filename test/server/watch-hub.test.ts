@@ -768,6 +768,66 @@ describe("a revision that is very large", () => {
   });
 
   test.each([
+    ["from the history", ENOUGH],
+    ["from the state", 1_000],
+  ])("is not interrupted by a message for another watcher of the stream: %s", (_what, historyBytes) => {
+    const { sink, stream, watch, write, settle } = world({ source: new MemorySource(historyBytes) });
+    watch("k", { end: "l", fragment: true });
+    watch("k2999");
+    watch("k", { end: "l", fragment: true });
+    watch("other");
+    sink.take();
+    sink.onSend = () => {
+      sink.writable = false;
+    };
+    write(...many);
+    for (let turn = 0; turn < 20; turn++) {
+      sink.writable = true;
+      if (turn === 1) {
+        stream.cancel(3);
+        watch("k", { end: "l", fragment: true, startRevision: 2 });
+      }
+      stream.resume();
+      settle();
+    }
+    // etcd's Go client collects the fragments of one watcher at a time, and drops other messages meanwhile.
+    const { messages } = sink;
+    for (const [i, { fragment, watchId }] of messages.entries()) {
+      if (fragment) expect(messages[i + 1]?.watchId).toBe(watchId);
+    }
+    const eventsOf = (id: number) => messages.flatMap(({ watchId, events }) => (watchId === id ? events : [])).length;
+    expect([0, 1, 2, 4].map(eventsOf)).toEqual([3_000, 1, 3_000, 3_000]);
+    expect(messages.filter(({ created, canceled }) => created || canceled).map(brief)).toMatchObject([
+      { watchId: 3, canceled: true },
+      { watchId: 4, created: true },
+    ]);
+  });
+
+  test.each(["cancelled", "compacted"])("no longer delays other watchers once its watcher is %s", (how) => {
+    const { hub, source, sink, stream, watch, write, settle } = world();
+    watch("k", { end: "l", fragment: true });
+    watch("other");
+    sink.onSend = ({ fragment }) => {
+      if (fragment) sink.writable = false;
+    };
+    write(...many);
+    settle();
+    write({ put: "k" });
+    write({ put: "other" });
+    sink.take();
+    if (how === "cancelled") stream.cancel(0);
+    else source.store.compact(4);
+    hub.published();
+    sink.writable = true;
+    stream.resume();
+    settle();
+    expect(sink.take()).toMatchObject([
+      { watchId: 0, canceled: true },
+      { watchId: 1, events: ["4 put other="] },
+    ]);
+  });
+
+  test.each([
     ["from the history", ENOUGH, "l"],
     ["from the state", 1_000, "l"],
     ["of one key, from the state", 1_000, undefined],
@@ -1154,8 +1214,10 @@ describe("watches", () => {
         .map(withoutPrevious);
     const open = (): void => {
       const sink = new Sink();
-      const party: Party = { sink, stream: hub.open(sink), closed: false };
+      const party: Party = { sink, stream: hub.open(sink, parties.length % 2 === 1), closed: false };
       sink.onSend = (message) => {
+        const before = sink.messages.at(-2);
+        if (before?.fragment === true) expect(message.watchId).toBe(before.watchId);
         if (!message.created) receive(party, message);
         if (random() < 0.2) sink.writable = false;
       };
@@ -1226,6 +1288,7 @@ describe("watches", () => {
       else if (chance < 0.88 && source.store.compactRevision < source.store.revision) {
         source.store.compact(randomInt(random, Math.max(1, source.store.compactRevision + 1), source.store.revision));
       } else if (chance < 0.94) source.dropSome(randomInt(random, 1, 30));
+      else if (chance < 0.95) hub.notifyBelow(source.store.revision);
       else if (chance < 0.97) party.stream.progress();
       else if (chance < 0.985) {
         const one = watched[randomInt(random, 0, watched.length - 1)];

@@ -367,7 +367,7 @@ export class WatchHub {
   #tell(cursor: Cursor): void {
     const { stream } = cursor;
     if (this.#seen <= cursor.sentRevision || !this.#needsProgress(cursor)) return;
-    if (stream.writable) {
+    if (stream.accepts(cursor)) {
       cursor.sentRevision = this.#seen;
       stream.send(cursor.id, this.#seen, {});
       return;
@@ -487,7 +487,7 @@ export class WatchHub {
 
   #begin(lane: Lane, cursor: Cursor): void {
     const { store } = this.#source;
-    if (!cursor.stream.writable) {
+    if (!cursor.stream.accepts(cursor)) {
       cursor.stream.wait(cursor);
     } else if (cursor.next < store.compactRevision && !cursor.resumed) {
       this.#endCompacted(cursor);
@@ -620,6 +620,13 @@ export class ServerWatchStream {
   readonly #cursors = new Map<number, Cursor>();
   /** Watchers with something to read that the sink does not accept now. */
   #waiting = new Set<Cursor>();
+  /**
+   * The watcher whose last message was a fragment. Other watchers wait for its last fragment, because etcd's Go client
+   * drops messages that come in between.
+   */
+  #fragmenting: number | undefined;
+  /** Messages that could not wait in a cursor meanwhile: responses to requests, and batches that were being read. */
+  #deferred: WatchMessage[] = [];
   #nextId = 0;
   #timer: Timer | undefined;
   #closed = false;
@@ -703,12 +710,18 @@ export class ServerWatchStream {
     for (const cursor of this.#cursors.values()) this.#host.remove(cursor);
     this.#cursors.clear();
     this.#waiting.clear();
+    this.#deferred = [];
     this.#host.closed();
   }
 
   /** @internal */
   get writable(): boolean {
     return !this.#closed && this.#sink.writable;
+  }
+
+  /** @internal */
+  accepts({ id }: Cursor): boolean {
+    return this.writable && (this.#fragmenting ?? id) === id;
   }
 
   /** @internal */
@@ -728,8 +741,7 @@ export class ServerWatchStream {
 
   /** @internal */
   send(watchId: number, revision: number, rest: Partial<WatchMessage>): void {
-    if (this.#closed) return;
-    this.#sink.send({
+    this.#send({
       watchId,
       revision,
       created: rest.created ?? false,
@@ -739,6 +751,21 @@ export class ServerWatchStream {
       fragment: rest.fragment ?? false,
       events: rest.events ?? NO_EVENTS,
     });
+  }
+
+  #send(message: WatchMessage): void {
+    if (this.#closed) return;
+    const fragmenting = this.#fragmenting;
+    if (fragmenting !== undefined && fragmenting !== message.watchId) {
+      this.#deferred.push(message);
+      return;
+    }
+    if (message.fragment) this.#fragmenting = message.watchId;
+    this.#sink.send(message);
+    if (fragmenting === undefined || message.fragment) return;
+    this.#fragmenting = undefined;
+    for (const deferred of this.#deferred.splice(0)) this.#send(deferred);
+    this.resume();
   }
 
   #notify(): void {
