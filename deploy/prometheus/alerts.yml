@@ -75,6 +75,14 @@ groups:
           summary: "{{ $labels.instance }} has used more than 80 % of its quota"
           action: Delete keys and compact, or raise quotaBytes. A full store refuses writes.
 
+      - alert: QuorateApplyStalled
+        expr: quorate_apply_lag_seconds > 5
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "a committed write has waited more than 5 s to be applied at {{ $labels.instance }}, so other requests wait too"
+          action: Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.
+
       - alert: QuorateKeyMemory
         expr: quorate_keys_memory_bytes / (quorate_keys_memory_quota_bytes > 0) > 0.8
         labels: { severity: critical }

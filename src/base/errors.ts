@@ -169,6 +169,7 @@ export const FAILURES = {
     message: "etcdserver: permission is not granted to the role",
   },
   INVALID_AUTH_MANAGEMENT: { status: "INVALID_ARGUMENT", message: "etcdserver: invalid auth management" },
+  TOO_MANY_KEYS: { status: "FAILED_PRECONDITION", message: "quorate: the transaction visits too many keys" },
 } as const;
 
 /** The reason: one of the codes in docs/errors.md. */

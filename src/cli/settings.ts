@@ -17,6 +17,7 @@ export const NUMBERS = {
   electionTimeoutMs: "milliseconds without a leader until a member campaigns (1000)",
   maxRequestBytes: "largest request in bytes (1572864)",
   maxTxnOps: "most operations in one transaction (128)",
+  maxTxnKeys: "most keys that one transaction visits, if it writes (100000)",
   flushIntervalMs: "milliseconds between two flushes of the state to disk (1000)",
   trailingEntries: "writes that the log keeps for slow members (5000)",
   maxWatchers: "most watchers on one member; further ones get TOO_MANY_REQUESTS (262144)",

@@ -68,6 +68,7 @@ const SETTLING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "LEASE_NOT_FOUND",
   "LEASE_EXISTS",
   "LEASE_TTL_TOO_LARGE",
+  "TOO_MANY_KEYS",
 ]);
 
 /** The error is the final answer to a numbered write, whichever attempt got it. */

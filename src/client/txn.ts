@@ -195,7 +195,8 @@ export class Txn<
   }
 
   /**
-   * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS` and `DUPLICATE_KEY`. After an error
+   * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS`, `TOO_MANY_KEYS` and
+   * `DUPLICATE_KEY`. After an error
    * nothing has changed, unless its `outcome` says otherwise.
    */
   async commit(): Promise<TxnOutcome<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {

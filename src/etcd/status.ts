@@ -120,6 +120,7 @@ const BY_BEGINNING: readonly (readonly [string, ErrorCode])[] = [
   ["grpc: trying to send message larger than max", "RESPONSE_TOO_LARGE"],
   // A member of quorate names its own limit.
   ["quorate: the answer is larger than", "RESPONSE_TOO_LARGE"],
+  [FAILURES.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
 ];
 
 /** If etcd answers with one of these statuses, it has certainly changed nothing. */

@@ -90,6 +90,8 @@ export interface Figures extends Sample, Trends {
   readonly lastIndex: number;
   /** The last entry that the member has applied. */
   readonly appliedIndex: number;
+  /** For how many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
+  readonly applyLagMs: number;
   /** Members that have applied the same entry have the same number here. Otherwise their data differ. */
   readonly stateHash: number;
   /** An entry that busy members have in common for a while, and `stateHash` after it. 0 until there is one. */

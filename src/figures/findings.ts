@@ -4,6 +4,7 @@
  * names and sentences, and a test compares them with the table.
  */
 import { formatId, type MemberId } from "../base/ids.ts";
+import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback } from "../transport/address.ts";
 import type { Figures, MemberVitals } from "./figures.ts";
 
@@ -12,6 +13,7 @@ export type FindingId =
   | "ClusterDown"
   | "NoLeader"
   | "Differs"
+  | "ApplyStalled"
   | "Space"
   | "KeyMemory"
   | "DiskFull"
@@ -144,6 +146,14 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
         if (other === undefined || !isWrong) return [];
         return [{ member, command: `quorate member replace ${nameOf(member)}`, words: { other: nameOf(other) } }];
       }),
+  },
+  ApplyStalled: {
+    severity: "critical",
+    limit: APPLY_LAG_MS_MAX / 1_000,
+    text: "a committed write has waited more than 5 s to be applied at {member}, so other requests wait too",
+    action:
+      "Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.",
+    find: each((now, limit) => now.applyLagMs > limit * 1_000, "quorate top", false),
   },
   Space: {
     severity: "critical",

@@ -5,9 +5,11 @@
 
 import { toByteString } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
+import { isReadOnlyTxn } from "../protocol/kinds.ts";
 import { TXN_DEPTH_MAX } from "../protocol/msgpack.ts";
-import { spanOf, TOP } from "../protocol/range.ts";
+import { isOneKey, spanOf, TOP } from "../protocol/range.ts";
 import type { LevelRequest, PutRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import { accessesOf } from "./txn-keys.ts";
 
 const SORT_ORDERS: readonly unknown[] = [undefined, "none", "ascend", "descend"];
 const SORT_TARGETS: readonly unknown[] = [undefined, "key", "version", "create", "mod", "value"];
@@ -34,34 +36,60 @@ export function checkPut(request: PutRequest): void {
   if (request.ignoreLease && (request.lease ?? 0n) !== 0n) throw new StoreError("LEASE_PROVIDED");
 }
 
+/**
+ * etcd limits only the length of each list, so nested transactions can have tens of thousands of operations together.
+ * Here the total may be this many times `maxOps`. A transaction without nested ones has at most three times `maxOps`.
+ */
+const TXN_TOTAL_FACTOR = 8;
+/**
+ * The most revisions at which a transaction that writes may read ranges. Each revision may cost every member one walk
+ * of the whole index, even if no key was live then (txn-keys.ts).
+ */
+const TXN_REVISIONS_MAX = 8;
+
 export function checkTxn(request: TxnRequest, maxOps: number): void {
-  checkLists(request, maxOps, 1);
+  if (checkLists(request, maxOps, 1) > TXN_TOTAL_FACTOR * maxOps) throw new StoreError("TOO_MANY_OPS");
   checkDuplicates(request.success);
   checkDuplicates(request.failure);
+  if (!isReadOnlyTxn(request) && revisionsOf(request) > TXN_REVISIONS_MAX) throw new StoreError("TOO_MANY_OPS");
 }
 
-function checkLists(txn: TxnRequest, maxOps: number, depth: number): void {
+function revisionsOf(txn: TxnRequest): number {
+  let revisions: Set<number> | undefined;
+  for (const access of accessesOf(txn)) {
+    if (!("revision" in access) || isOneKey(access)) continue;
+    const { revision = 0 } = access;
+    if (revision > 0) revisions = (revisions ?? new Set()).add(revision);
+  }
+  return revisions?.size ?? 0;
+}
+
+/** Returns the number of compares and operations, in both branches and at all depths. */
+function checkLists(txn: TxnRequest, maxOps: number, depth: number): number {
   const longest = Math.max(txn.compare.length, txn.success.length, txn.failure.length);
   if (longest > maxOps || depth > TXN_DEPTH_MAX) throw new StoreError("TOO_MANY_OPS");
   for (const { key } of txn.compare) checkKey(key);
   // As in etcd, the limit applies to a sum: the longest list of this transaction, and the longest of the nested ones.
-  for (const op of txn.success) checkOp(op, maxOps - longest, depth);
-  for (const op of txn.failure) checkOp(op, maxOps - longest, depth);
+  let total = txn.compare.length;
+  for (const op of txn.success) total += 1 + checkOp(op, maxOps - longest, depth);
+  for (const op of txn.failure) total += 1 + checkOp(op, maxOps - longest, depth);
+  return total;
 }
 
-function checkOp(op: RequestOp, maxOps: number, depth: number): void {
+/** Returns the number of compares and operations within `op`. */
+function checkOp(op: RequestOp, maxOps: number, depth: number): number {
   switch (op.kind) {
     case "range":
       checkRange(op);
-      return;
+      return 0;
     case "put":
       checkPut(op);
-      return;
+      return 0;
     case "deleteRange":
       checkKey(op.key);
-      return;
+      return 0;
     case "txn":
-      checkLists(op, maxOps, depth + 1);
+      return checkLists(op, maxOps, depth + 1);
   }
 }
 

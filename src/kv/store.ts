@@ -34,8 +34,15 @@ export interface RecordStore {
   put(key: number, kv: KeyValue, sub: number): RevisionRecord;
   tombstone(key: number, name: Uint8Array, main: number, sub: number, expired: boolean): Uint8Array;
   changeOf(main: number, record: RevisionRecord): Change;
+  /** The bytes of the key and the value in a put's record, whose length is `bytes`. */
+  contentBytes(bytes: number, isLeased: boolean): number;
   /** `bytes` is the length of the record. */
   drop(main: number, sub: number, bytes: number): void;
+}
+
+/** Finds the keys of a span, like `Store.walk`. It may leave out keys that are not live for its caller. */
+export interface KeyWalker {
+  walk(span: Span, budget: Budget, visit: (key: number) => unknown): Slices<void>;
 }
 
 export interface StoreState {
@@ -175,10 +182,11 @@ export class Store {
     previous: KeyValue[] | undefined,
     budget: Budget,
     room: ResultRoom = UNBOUNDED,
+    walker: KeyWalker = this,
   ): Slices<number> {
     const keys = this.keys;
     let deleted = 0;
-    yield* this.walk(span, budget, (key) => {
+    yield* walker.walk(span, budget, (key) => {
       if (!keys.isLive(key)) return;
       if (previous !== undefined && room.wanted) {
         const newest = keys.countOf(key) - 1;
@@ -315,6 +323,7 @@ export class Store {
     current: Revision,
     budget: Budget,
     room: ResultRoom = UNBOUNDED,
+    walker: KeyWalker = this,
   ): Slices<RangeResult> {
     const kvs: KeyValue[] = [];
     if (!room.wanted) return { kind: "range", revision: current, kvs, more: false, count: 0 };
@@ -336,7 +345,7 @@ export class Store {
     let count = 0;
     let kept = 0;
     let bytes = 0;
-    yield* this.walk(span, budget, (key) => {
+    yield* walker.walk(span, budget, (key) => {
       const record = keys.findLive(key, at);
       if (record < 0) return true;
       count += 1;
@@ -464,7 +473,7 @@ function isPacked({ keysOnly }: RangeRequest, room: ResultRoom): boolean {
 }
 
 /** To read a long record takes as long as to read many short ones. */
-const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
+export const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
 
 /** At least the bytes that the key-value takes in an answer. `PackedKeyValue.length` counts the same. */
 const sizeOf = ({ key, value }: KeyValue): number => 32 + key.length + value.length;

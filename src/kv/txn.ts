@@ -1,7 +1,7 @@
 /**
  * A transaction (etcd-semantics 2.5), in three passes. The first decides all branches by the state before the
- * transaction. The second checks whether every operation may run. The third runs them. Nothing can fail then, so
- * nothing has to be undone.
+ * transaction. The second checks whether every operation may run, and counts its keys (txn-keys.ts). The third runs
+ * them. Nothing can fail then, so nothing has to be undone.
  */
 import { compareBytes, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -12,7 +12,8 @@ import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/req
 import type { DeleteRangeResult, OpResult, TxnResult } from "../protocol/responses.ts";
 import type { ResultRoom } from "./result-room.ts";
 import type { Budget, Slices } from "./slices.ts";
-import type { Store } from "./store.ts";
+import { type KeyWalker, type Store, stepsFor } from "./store.ts";
+import { TxnKeys } from "./txn-keys.ts";
 
 /**
  * Whether a member may answer a transaction without asking other members. It may if all operations are serializable
@@ -49,12 +50,18 @@ export function* runTxn(
 ): Slices<TxnResult> {
   const at = mode.kind === "write" ? store.revision : mode.at;
   const path: boolean[] = [];
-  yield* choosePath(store, txn, at, path, budget);
+  const keys = mode.kind === "write" && mode.maxKeys !== undefined ? new TxnKeys(store, txn, mode.maxKeys) : undefined;
+  yield* choosePath(store, txn, at, path, budget, keys);
   yield* precheck(store, txn, { path, at: 0 }, at, { from: undefined }, leaseExists, budget);
-  return yield* execute(store, txn, { path, at: 0 }, mode, budget, room, true);
+  // Counts after all of etcd's checks, because a range must have a readable revision.
+  if (keys !== undefined) yield* countOps(txn, { path, at: 0 }, keys, budget);
+  return yield* execute(store, txn, { path, at: 0 }, mode, budget, room, keys, true);
 }
 
-export type TxnMode = { readonly kind: "write" } | { readonly kind: "read"; readonly at: Revision };
+/** With `maxKeys`, a write throws `TOO_MANY_KEYS` if it would visit more keys. */
+export type TxnMode =
+  | { readonly kind: "write"; readonly maxKeys?: number | undefined }
+  | { readonly kind: "read"; readonly at: Revision };
 
 /**
  * The branches that a transaction and its nested transactions take, in the order in which they run: true for `success`.
@@ -65,22 +72,31 @@ interface Path {
   at: number;
 }
 
-function* choosePath(store: Store, txn: TxnRequest, at: number, path: boolean[], budget: Budget): Slices<void> {
+function* choosePath(
+  store: Store,
+  txn: TxnRequest,
+  at: number,
+  path: boolean[],
+  budget: Budget,
+  keys: TxnKeys | undefined,
+): Slices<void> {
+  if (keys !== undefined) for (const compare of txn.compare) yield* keys.count(compare, budget);
   let succeeded = true;
   for (const compare of txn.compare) {
-    if (!(yield* holds(store, compare, at, budget))) {
+    if (budget.left <= 0) yield;
+    if (!(yield* holds(store, compare, at, budget, keys?.walkerFor(compare) ?? store))) {
       succeeded = false;
       break;
     }
   }
   path.push(succeeded);
   for (const op of succeeded ? txn.success : txn.failure) {
-    if (op.kind === "txn") yield* choosePath(store, op, at, path, budget);
+    if (op.kind === "txn") yield* choosePath(store, op, at, path, budget, keys);
   }
 }
 
 /** A condition on a range must hold for every key in the range. */
-function* holds(store: Store, compare: Compare, at: number, budget: Budget): Slices<boolean> {
+function* holds(store: Store, compare: Compare, at: number, budget: Budget, walker: KeyWalker): Slices<boolean> {
   let keys = 0;
   let all = true;
   const visit = (key: number): boolean => {
@@ -90,7 +106,7 @@ function* holds(store: Store, compare: Compare, at: number, budget: Budget): Sli
     all = satisfied(compare, difference(store, compare, key, record, budget));
     return all;
   };
-  yield* store.walk(spanOf(compare.key, compare.rangeEnd), budget, visit);
+  yield* walker.walk(spanOf(compare.key, compare.rangeEnd), budget, visit);
   // A missing key compares as if all its numbers were 0. No condition on its value holds, not even "not equal".
   if (keys === 0) return compare.target !== "value" && satisfied(compare, differenceFromAbsent(compare));
   return all;
@@ -106,9 +122,11 @@ function difference(store: Store, compare: Compare, key: number, record: number,
       return keys.createOf(key, record) - compare.createRevision;
     case "mod":
       return keys.mainOf(key, record) - compare.modRevision;
-    case "value":
-      budget.left -= 1;
-      return compareBytes(store.records.read(keys.mainOf(key, record), keys.subOf(key, record)).value, compare.value);
+    case "value": {
+      const { value } = store.records.read(keys.mainOf(key, record), keys.subOf(key, record));
+      budget.left -= stepsFor(value.length);
+      return compareBytes(value, compare.value);
+    }
     case "lease":
       budget.left -= 1;
       return compareLeases(store.leaseOf(key, record), compare.lease);
@@ -192,6 +210,12 @@ function* precheck(
   }
 }
 
+function* countOps(txn: TxnRequest, path: Path, keys: TxnKeys, budget: Budget): Slices<void> {
+  for (const op of path.path[path.at++] ? txn.success : txn.failure) {
+    yield* op.kind === "txn" ? countOps(op, path, keys, budget) : keys.count(op, budget);
+  }
+}
+
 function* execute(
   store: Store,
   txn: TxnRequest,
@@ -199,6 +223,7 @@ function* execute(
   mode: TxnMode,
   budget: Budget,
   room: ResultRoom,
+  keys: TxnKeys | undefined,
   isOutermost: boolean,
 ): Slices<TxnResult> {
   const succeeded = path.path[path.at++]!;
@@ -210,7 +235,9 @@ function* execute(
       case "range": {
         const current = mode.kind === "write" ? store.writeRevision : mode.at;
         const wanted = op.revision ?? 0;
-        results.push(yield* store.range(op, wanted <= 0 ? current : wanted, current, budget, room));
+        results.push(
+          yield* store.range(op, wanted <= 0 ? current : wanted, current, budget, room, keys?.walkerFor(op)),
+        );
         break;
       }
       case "put": {
@@ -219,10 +246,10 @@ function* execute(
         break;
       }
       case "deleteRange":
-        results.push(yield* runDeleteRange(store, op, budget, room));
+        results.push(yield* runDeleteRange(store, op, budget, room, keys?.walkerFor(op)));
         break;
       case "txn":
-        results.push(yield* execute(store, op, path, mode, budget, room, false));
+        results.push(yield* execute(store, op, path, mode, budget, room, keys, false));
     }
   }
   const current = mode.kind === "write" ? store.writeRevision : mode.at;
@@ -240,9 +267,10 @@ export function* runDeleteRange(
   },
   budget: Budget,
   room: ResultRoom,
+  walker?: KeyWalker,
 ): Slices<DeleteRangeResult> {
   const prevKvs: KeyValue[] = [];
   const span = spanOf(request.key, request.rangeEnd);
-  const deleted = yield* store.deleteRange(span, request.prevKv ? prevKvs : undefined, budget, room);
+  const deleted = yield* store.deleteRange(span, request.prevKv ? prevKvs : undefined, budget, room, walker);
   return { kind: "deleteRange", revision: store.writeRevision, deleted, prevKvs };
 }

@@ -10,11 +10,17 @@ import type { Store } from "../kv/store.ts";
 import { precheckPut, runDeleteRange, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
 import { addedBy } from "../protocol/kinds.ts";
-import type { DeleteRangeRequest, TxnRequest } from "../protocol/requests.ts";
+import type { DeleteRangeRequest } from "../protocol/requests.ts";
 import type { LeaseListResult, OpResult, Result } from "../protocol/responses.ts";
 import type { AlarmStore } from "./alarms.ts";
 import type { ClientSessions } from "./client-sessions.ts";
-import type { ClientExpireCommand, Envelope, LeaseCheckpointCommand, LeaseRevokeCommand } from "./command.ts";
+import type {
+  ClientExpireCommand,
+  Envelope,
+  LeaseCheckpointCommand,
+  LeaseRevokeCommand,
+  TxnCommand,
+} from "./command.ts";
 import type { MemberStore } from "./members.ts";
 import type { Users } from "./users.ts";
 
@@ -127,11 +133,11 @@ function* applyDeleteRange(
   return result;
 }
 
-function* applyTxn(context: ApplyContext, txn: TxnRequest, budget: Budget, room: ResultRoom): Slices<Result> {
+function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, room: ResultRoom): Slices<Result> {
   const { store, leaseExists, counts } = context;
   store.beginWrite();
   try {
-    const result = yield* runTxn(store, txn, { kind: "write" }, leaseExists, budget, room);
+    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leaseExists, budget, room);
     counts.txns += 1;
     countResults(counts, result.results);
     if (room.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });

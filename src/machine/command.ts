@@ -21,7 +21,7 @@ import {
 } from "../protocol/fields.ts";
 import { REQUESTS } from "../protocol/kinds.ts";
 import { alarmAction, alarmType, cluster } from "../protocol/parts.ts";
-import type { AlarmType, AuthRequest, OfKind, Request } from "../protocol/requests.ts";
+import type { AlarmType, AuthRequest, OfKind, Request, TxnRequest } from "../protocol/requests.ts";
 
 /** Each of these commands is part of a Raft configuration change. The machine may still reject it (M6). */
 interface MembershipCommands {
@@ -105,7 +105,15 @@ export const AS_SENT = [
 ] as const;
 type AsSent = Extract<Request, { readonly kind: (typeof AS_SENT)[number] }>;
 
-export type Command = AsSent | OfKind<Commands>;
+export interface TxnCommand extends TxnRequest {
+  /**
+   * The most keys that the transaction may visit (kv/txn-keys.ts). The proposing member takes it from its own settings,
+   * so the settings of the members that apply the entry do not matter. Absent: no limit, as in entries of older builds.
+   */
+  readonly maxKeys?: number | undefined;
+}
+
+export type Command = Exclude<AsSent, TxnRequest> | TxnCommand | OfKind<Commands>;
 export type MembershipCommand = OfKind<MembershipCommands>;
 export type UsersCommand = OfKind<UsersCommands> | Extract<AsSent, AuthRequest>;
 export type PublishCommand = OfKind<Commands, "memberPublish">;
@@ -127,6 +135,7 @@ const password = { name: text, hash: optional(text) };
  */
 export const COMMANDS: Messages<Command> = new Messages<Command>("command", readPut, {
   ...asSent,
+  txn: [asSent.txn[0], { ...asSent.txn[1], maxKeys: optional(count) }],
   memberAdd: [100, { id: member, name: text, peerUrls: listOf(text), clientUrls: listOf(text), isLearner: boolean }],
   memberRemove: [101, { id: member }],
   memberUpdate: [102, { id: member, peerUrls: listOf(text) }],

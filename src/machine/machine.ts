@@ -607,6 +607,7 @@ export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "LEASE_TTL_TOO_LARGE",
   "LEADER_CHANGED",
   "KEY_NOT_FOUND",
+  "TOO_MANY_KEYS",
   "MEMBER_NOT_FOUND",
   "MEMBER_EXISTS",
   "PEER_URL_EXISTS",

@@ -24,6 +24,8 @@ const TOMBSTONE = 0x01;
 const HAS_LEASE = 0x02;
 /** Only for tombstones: the key's lease had expired. */
 const EXPIRED = 0x04;
+/** The bytes of a put's record besides its key, its value and its lease. */
+const PUT_HEAD_BYTES = 21;
 
 const MEMBER_FORMAT = 1;
 const LEASE_FORMAT = 1;
@@ -78,7 +80,7 @@ export interface RecordHead {
 export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array {
   const hasLease = kv.lease !== NO_LEASE;
   const keyLength = kv.key.length;
-  const size = at + 21 + keyLength + (hasLease ? 8 : 0) + kv.value.length;
+  const size = at + PUT_HEAD_BYTES + keyLength + (hasLease ? 8 : 0) + kv.value.length;
   const bytes = slab === undefined ? new Uint8Array(size) : slab.cut(size);
   bytes[at] = REVISION_FORMAT | (hasLease ? HAS_LEASE : 0);
   put32(bytes, at + 1, keyLength);
@@ -274,6 +276,10 @@ export class StateRecords implements RecordStore {
   /** A copy, because the program that embeds this member may change the bytes. */
   changeOf(main: number, record: RevisionRecord): Change {
     return decodeRevision(main, record.slice(), HEADROOM);
+  }
+
+  contentBytes(bytes: number, isLeased: boolean): number {
+    return bytes - HEADROOM - PUT_HEAD_BYTES - (isLeased ? 8 : 0);
   }
 
   drop(main: number, sub: number, bytes: number): void {

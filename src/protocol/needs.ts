@@ -41,22 +41,31 @@ export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, rights:
   return rights.write(key, rangeEnd) && (prevKv !== true || rights.read(key, rangeEnd));
 }
 
-export function mayRunTxn({ compare, success, failure }: TxnRequest, rights: Rights): boolean {
+/** `leases`: those that were checked already. Each is checked once, because that visits all keys on the lease. */
+export function mayRunTxn(
+  { compare, success, failure }: TxnRequest,
+  rights: Rights,
+  leases: Set<LeaseId> = new Set(),
+): boolean {
   const mayCompare = (one: Compare): boolean => mayRead(one, rights);
-  const mayRun = (op: RequestOp): boolean => mayRunOp(op, rights);
+  const mayRun = (op: RequestOp): boolean => mayRunOp(op, rights, leases);
   return compare.every(mayCompare) && success.every(mayRun) && failure.every(mayRun);
 }
 
-function mayRunOp(op: RequestOp, rights: Rights): boolean {
+function mayRunOp(op: RequestOp, rights: Rights, leases: Set<LeaseId>): boolean {
   switch (op.kind) {
     case "range":
       return mayRead(op, rights);
-    case "put":
+    case "put": {
+      const { lease = NO_LEASE } = op;
+      if (lease !== NO_LEASE && leases.has(lease)) return mayPut({ ...op, lease: NO_LEASE }, rights);
+      leases.add(lease);
       return mayPut(op, rights);
+    }
     case "deleteRange":
       return mayDelete(op, rights);
     case "txn":
-      return mayRunTxn(op, rights);
+      return mayRunTxn(op, rights, leases);
   }
 }
 

@@ -49,6 +49,8 @@ export class Applier {
   #head = 0;
   /** The number of committed requests in entries that the machine has not begun. */
   backlog: number = 0;
+  /** For each `push` whose entries are not all applied: its last entry, and its time. The oldest first. */
+  #waits: { readonly index: LogIndex; readonly since: number }[] = [];
   #current: Entry | undefined;
   #currentChange: ConfChange | undefined;
   #scheduled = false;
@@ -70,6 +72,14 @@ export class Applier {
       this.backlog += requestsIn(entry);
     }
     if (!this.#scheduled) this.#run();
+    if (entries.length === 0 || (this.#current === undefined && this.backlog === 0)) return;
+    this.#waits.push({ index: entries.at(-1)!.index, since: this.#clock.now() });
+  }
+
+  /** For how many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
+  get lagMs(): number {
+    const [oldest] = this.#waits;
+    return oldest === undefined ? 0 : this.#clock.now() - oldest.since;
   }
 
   /** Call this after each flush. The applier may have paused because too many changes waited for a flush. */
@@ -109,6 +119,7 @@ export class Applier {
     this.#queue = [];
     this.#head = 0;
     this.backlog = 0;
+    this.#waits = [];
   }
 
   #run(): void {
@@ -176,7 +187,9 @@ export class Applier {
       this.#head = 0;
     }
     if ((this.#current !== undefined || waiting > 0) && !isFull) this.#holdThisTurn();
-    if (last !== undefined) this.#host.onTurn(last);
+    if (last === undefined) return;
+    while (this.#waits.length > 0 && this.#waits[0]!.index <= last) this.#waits.shift();
+    this.#host.onTurn(last);
   }
 
   #begin(entry: Entry): void {

@@ -52,13 +52,17 @@ export function mayTell(members: readonly Member[]): boolean {
  * The newest forms of members' messages and entries that this build reads. A build with a newer form raises it, and uses
  * that form only when all the members concerned have named at least its number.
  */
-const VERSION = 2;
+const VERSION = 3;
+/** The version of 0.1.0. The hello and the snapshot header have not changed since. */
+const FIRST_VERSION = 2;
+/** From this version on, a member reads `maxKeys` in a transaction's entry. */
+export const TXN_KEYS_VERSION = 3;
 const HELLO_HEAD = 14;
 
-export function encodeHello(hello: Hello): Uint8Array {
+export function encodeHello(hello: Hello, version: number = VERSION): Uint8Array {
   const bytes = new Uint8Array(HELLO_HEAD + 8 * hello.noted.length);
   const view = viewOf(bytes);
-  bytes[0] = VERSION;
+  bytes[0] = version;
   bytes[1] = hello.holdsData ? 1 : 0;
   view.setBigUint64(2, hello.clusterId);
   view.setUint32(10, hello.noted.length);
@@ -68,11 +72,14 @@ export function encodeHello(hello: Hello): Uint8Array {
   return bytes;
 }
 
+/** The `VERSION` of the member that has sent this hello. */
+export const versionIn = (hello: Uint8Array): number => hello[0]!;
+
 /** A newer member may say more behind this. Throws `RangeError` for malformed bytes. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const view = viewOf(bytes);
   const end = bytes.length < HELLO_HEAD ? Number.POSITIVE_INFINITY : HELLO_HEAD + 8 * view.getUint32(10);
-  if (bytes.length < end || bytes[0]! < VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
+  if (bytes.length < end || versionIn(bytes) < FIRST_VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
   const noted: MemberId[] = [];
   for (let at = HELLO_HEAD; at < end; at += 8) noted.push(memberId(view.getBigUint64(at)));
   return { holdsData: bytes[1] === 1, noted, clusterId: view.getBigUint64(2) as ClusterId };
@@ -83,7 +90,7 @@ export function encodeSnapshotHeader(header: InstallSnapshot): Uint8Array {
   const conf = encodeConfState(header.conf);
   const bytes = new Uint8Array(33 + conf.length);
   const view = viewOf(bytes);
-  bytes[0] = VERSION;
+  bytes[0] = FIRST_VERSION;
   [header.term, header.session, header.index, header.snapshotTerm].forEach((n, i) => {
     view.setBigUint64(1 + 8 * i, BigInt(n));
   });
@@ -92,7 +99,7 @@ export function encodeSnapshotHeader(header: InstallSnapshot): Uint8Array {
 }
 
 export function decodeSnapshotHeader(bytes: Uint8Array): InstallSnapshot {
-  if (bytes.length < 33 || bytes[0] !== VERSION) throw new RangeError("malformed snapshot header");
+  if (bytes.length < 33 || bytes[0] !== FIRST_VERSION) throw new RangeError("malformed snapshot header");
   const view = viewOf(bytes);
   return {
     kind: "installSnapshot",

@@ -43,12 +43,13 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import { Departure } from "./departure.ts";
 import { bestSuccessor, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { decodeHello, encodeHello, isNew, requireSameLog } from "./hello.ts";
+import { decodeHello, encodeHello, isNew, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import { type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
 import type { Part, ReplicaMetrics, Timings } from "./parts.ts";
 import { PEER_CALL, PeerCalls } from "./peer-calls.ts";
+import { PeerVersions } from "./peer-versions.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
 import { Revokes } from "./revokes.ts";
@@ -89,6 +90,7 @@ export class Replica {
   readonly incarnation: number;
   /** Resolves when the member has ended: with the error that ended it, or `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
+  readonly peerVersions: PeerVersions;
 
   readonly #world: OwnedWorld;
   readonly #options: CheckedReplicaOptions;
@@ -200,6 +202,7 @@ export class Replica {
       isOver: () => this.isOver,
     });
     this.#calls = this.#makeCalls();
+    this.peerVersions = new PeerVersions({ ...on, replica: this });
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
     this.#space = new SpaceKeeper(() => this.#state, world.log);
     this.#departure = new Departure({
@@ -241,6 +244,11 @@ export class Replica {
   /** The member has failed, was killed, or is closed. */
   get isOver(): boolean {
     return this.#phase === "ended";
+  }
+
+  /** For how many milliseconds the oldest committed entry has waited to be applied. */
+  get applyLagMs(): number {
+    return this.#applier.lagMs;
   }
 
   /** Bytes of all records in the state. */
@@ -729,6 +737,7 @@ export class Replica {
       onHello: async (peer, bytes) => {
         const hello = decodeHello(bytes);
         requireSameLog(this.machine.clusterId, hello.clusterId);
+        this.peerVersions.heard(peer, versionIn(bytes));
         if (!isNew(this.#noted, peer, hello)) return;
         await this.#driver.noteMember(peer);
         this.#noted.add(peer);

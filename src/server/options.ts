@@ -20,8 +20,16 @@ export interface ServerOptions extends ReplicaOptions {
    * rights there as elsewhere, or less.
    */
   readonly ui?: PageMode | undefined;
-  /** The most operations in a transaction. More are refused with `TOO_MANY_OPS`. Default 128. */
+  /**
+   * The most compares of a transaction, and the most operations in each branch. With its nested transactions, it may
+   * have eight times as many in total. More are rejected with `TOO_MANY_OPS`. Default 128.
+   */
   readonly maxTxnOps?: number | undefined;
+  /**
+   * The most keys that the compares and operations of a transaction may visit, if it writes. More are rejected with
+   * `TOO_MANY_KEYS`. The setting of the member that receives the request counts. Default 100,000.
+   */
+  readonly maxTxnKeys?: number | undefined;
   /**
    * After waiting this many milliseconds for a majority, a request ends with `TIMEOUT`. Default: 5,000 plus two
    * election timeouts.
@@ -72,6 +80,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   advertiseClientUrl: text,
   ui: oneOf<PageMode>({ off: true, status: true, read: true, edit: true }),
   maxTxnOps: positive,
+  maxTxnKeys: positive,
   requestTimeoutMs: aboveZero,
   leaseCheckpointIntervalMs: aboveZero,
   clientIdleMs: aboveZero,
@@ -87,6 +96,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
 
 const OWN_DEFAULTS = {
   maxTxnOps: 128,
+  maxTxnKeys: 100_000,
   leaseCheckpointIntervalMs: 300_000,
   clientIdleMs: 600_000,
   watchProgressIntervalMs: 600_000,

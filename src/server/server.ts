@@ -290,6 +290,10 @@ export class Server implements Service {
     return this.#replica.isLearner;
   }
 
+  get applyLagMs(): number {
+    return this.#replica.applyLagMs;
+  }
+
   leader(): LeaderChange {
     const { term, leader } = this.#replica.soft;
     return { term, member: leader };

@@ -24,6 +24,8 @@ export interface Service {
   /** False as soon as the member begins to close. `handle` then rejects with `STOPPED`. */
   readonly isRunning: boolean;
   readonly isLearner: boolean;
+  /** For how many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
+  readonly applyLagMs: number;
   /**
    * Never rejects. Resolves when the member has ended: with the error that ended it, or `undefined` if the program has
    * closed it.

@@ -18,7 +18,7 @@ const HEALTHY: Figures = {
   ...SAMPLE,
   ...{ leaderChangesInHour: 1, revisionMinuteAgo: 89_000, slowWritesUs: 4_000, slowFsyncsUs: 2_000, slowLoopUs: 3_000 },
   ...{ renewedLately: 1_000, renewalsFailedLately: 1, term: 2, lastIndex: 50, appliedIndex: 50, compactRevision: 1 },
-  ...{ stateHash: 7, markedIndex: 0, markedHash: 0, silentPeers: 0 },
+  ...{ stateHash: 7, markedIndex: 0, markedHash: 0, silentPeers: 0, applyLagMs: 5_000 },
   ...{ quotaBytes: 2e9, keyQuotaBytes: 1e9, isLeaderless: 0, isFull: 0, filesMax: 1_024, diskFreeBytes: 5e9 },
   ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS },
   ...{ clientCertificateEndsAt: NOW + 300 * DAY_MS, peerCertificateEndsAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
@@ -50,6 +50,11 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], tex
     with3({ stateHash: 8 }),
     "n3 has other data than n1, so reads get different answers",
     "quorate member replace n3",
+  ],
+  ApplyStalled: [
+    with3({ applyLagMs: 5_001 }),
+    "a committed write has waited more than 5 s to be applied at n3, so other requests wait too",
+    "quorate top",
   ],
   Space: [with3({ dbSizeInUseBytes: 1.7e9 }), "n3 has used more than 80 % of its quota", "quorate compaction 90000"],
   KeyMemory: [

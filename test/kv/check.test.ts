@@ -190,6 +190,26 @@ describe("checkTxn: how many operations", () => {
   test.each(cases)("%s", (_name, request, expected) => {
     expect(codeOf(() => checkTxn(request, 128))).toBe(expected);
   });
+  test("the total at all depths is at most eight times the limit", () => {
+    const nested = (name: string): TxnRequest =>
+      txn(
+        puts(100, name),
+        puts(100, name),
+        times(55, () => version("k")),
+      );
+    const full = ["a", "b", "c", "d"].map(nested);
+    expect(codeOf(() => checkTxn(txn(full.slice(0, 2), full.slice(2)), 128))).toBe("ok");
+    expect(codeOf(() => checkTxn(txn(full, [], [version("k")]), 128))).toBe("TOO_MANY_OPS");
+    expect(codeOf(() => checkTxn(txn(full, [], [version("k")]), 129))).toBe("ok");
+  });
+  test("a transaction that writes reads ranges at no more than eight revisions", () => {
+    const reads = (count: number, rangeEnd?: Uint8Array): RequestOp[] =>
+      times(count, (i) => ({ kind: "range", key: bytes("a"), rangeEnd, revision: i + 1 }));
+    const end = bytes("b");
+    expect(codeOf(() => checkTxn(txn([put("k"), ...reads(8, end)], [...reads(8, end), ...reads(20)]), 128))).toBe("ok");
+    expect(codeOf(() => checkTxn(txn([put("k")], [txn(reads(9, end))]), 128))).toBe("TOO_MANY_OPS");
+    expect(codeOf(() => checkTxn(txn(reads(9, end)), 128))).toBe("ok");
+  });
   test("nesting is bounded whatever the limit of operations", () => {
     const nested = (depth: number): TxnRequest => (depth === 1 ? txn([]) : txn([nested(depth - 1)]));
     expect(codeOf(() => checkTxn(nested(TXN_DEPTH_MAX), 10_000))).toBe("ok");
@@ -249,7 +269,7 @@ describe("checkTxn: one key, one change", () => {
     let ops = tree(12);
     for (let i = 0; i < 36; i++) ops = [txn(ops), del(`d${i}`), del(`e${i}`, `e${i}z`)];
     const before = process.cpuUsage();
-    expect(codeOf(() => checkTxn(txn(ops), 128))).toBe("ok");
+    expect(codeOf(() => checkTxn(txn(ops), 4_096))).toBe("ok");
     const { user, system } = process.cpuUsage(before);
     expect(leaf).toBe(16_384);
     // Quadratic work would take minutes; this bound holds on a busy machine.

@@ -181,6 +181,7 @@ test("golden bytes of the commands", () => {
     memberAdd: {
       ...{ kind: "memberAdd", id: memberId(0xb2n), name: "n2", peerUrls: ["p", "ö"], clientUrls: [], isLearner: true },
     },
+    "txn with a limit of keys": { kind: "txn", compare: [], success: [], failure: [], maxKeys: 100_000 },
     memberRemove: { kind: "memberRemove", id: memberId(0xb2n) },
     memberUpdate: { kind: "memberUpdate", id: memberId(0xb2n), peerUrls: ["p"] },
     memberPromote: { kind: "memberPromote", id: memberId(0xb2n) },

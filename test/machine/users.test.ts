@@ -1,12 +1,12 @@
 /** Rights at the place of a write in the log, where each member checks them anew. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import type { Command, UsersCommand } from "../../src/machine/command.ts";
 import type { OperationId } from "../../src/protocol/channel.ts";
 import { NOBODY, THE_MEMBER } from "../../src/protocol/identity.ts";
 import type { PermissionType } from "../../src/protocol/permission.ts";
-import type { Request } from "../../src/protocol/requests.ts";
+import type { Request, RequestOp, TxnRequest } from "../../src/protocol/requests.ts";
 import { bytes, Member, PLAIN } from "../support/state.ts";
 
 /** A member with users on: `ann` may read and write the keys that begin with `a`, `ben` those with `b`. */
@@ -147,4 +147,18 @@ test("a restart keeps users, rights and the switch", () => {
   expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
   expect(cluster.by(cluster.ann, put("b1"))).toBe("PERMISSION_DENIED");
   expect(cluster.by(NOBODY, put("a1"))).toBe("UNAUTHENTICATED");
+});
+
+test("a transaction checks each lease once, because that visits all keys on the lease", () => {
+  const cluster = new Cluster();
+  const [own, other] = [leaseId(1), leaseId(2)];
+  for (const id of [own, other]) cluster.by(cluster.ben, { kind: "leaseGrant", id, ttl: 60 });
+  cluster.by(cluster.ben, put("b", { lease: other }));
+  const checks = vi.spyOn(cluster.machine.access.rights(cluster.ann)!, "useLease");
+  const txn = (...success: RequestOp[]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
+  const [first, second] = [put("a1", { lease: own }), put("a2", { lease: own })];
+  expect(cluster.by(cluster.ann, txn(first, txn(second)))).toBe("OK");
+  expect(checks).toHaveBeenCalledTimes(1);
+  expect(cluster.by(cluster.ann, txn(first, put("b2", { lease: own })))).toBe("PERMISSION_DENIED");
+  expect(cluster.by(cluster.ann, txn(first, put("a3", { lease: other })))).toBe("PERMISSION_DENIED");
 });

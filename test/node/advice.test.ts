@@ -108,6 +108,22 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
         .then(...gets(128))
         .commit(),
   },
+  TOO_MANY_KEYS: {
+    advice: "read and delete large ranges outside of a transaction",
+    provoke: async () => {
+      await using node = await Node.open({ maxTxnKeys: 1 });
+      const client = node.client();
+      await client.txn().then(op.put("k/1", ""), op.put("k/2", "")).commit();
+      const error = await client
+        .txn()
+        .then(op.delete("k/", { prefix: true }))
+        .commit()
+        .catch((reason: unknown) => reason);
+      expect((await client.delete("k/", { prefix: true })).deleted).toBe(2);
+      throw error;
+    },
+    follow: async () => {}, // the plain delete, above
+  },
   DUPLICATE_KEY: {
     advice: "Correct the request",
     provoke: ({ client }) => client.txn().then(op.put("a", "1"), op.put("a", "2")).commit(),

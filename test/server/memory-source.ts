@@ -49,6 +49,9 @@ class MemoryRecords implements RecordStore {
   changeOf(_main: number, record: Uint8Array): KeyValue {
     return this.#kept.get(record)!;
   }
+  contentBytes(bytes: number): number {
+    return bytes;
+  }
   tombstone(_key: number, key: Uint8Array, main: number, sub: number): Uint8Array {
     const kv = {
       key,

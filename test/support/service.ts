@@ -22,6 +22,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
     log: silent,
     isRunning: true,
     isLearner: false,
+    applyLagMs: 0,
     stopped: never,
     requestTimeoutMs: 7_000,
     handle,

@@ -21,6 +21,7 @@ import type {
   TxnRequest,
 } from "../../src/protocol/requests.ts";
 import type { Result } from "../../src/protocol/responses.ts";
+import { DEFAULTS } from "../../src/server/options.ts";
 import { revisionKey } from "../../src/storage/revision-list.ts";
 import { roomyRecord } from "../../src/storage/state-record.ts";
 
@@ -154,7 +155,7 @@ export class Member {
       case "txn":
         checkTxn(request, 128);
         if (isReadOnlyTxn(request)) return finishRead(this.machine.startTxnRead(request), slice);
-        return this.#write(request, slice);
+        return this.#write({ ...request, maxKeys: DEFAULTS.maxTxnKeys }, slice);
       case "put":
         checkPut(request);
         return this.#write(request, slice);

@@ -5,6 +5,7 @@
 import { messageOf } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import { THE_MEMBER } from "../../protocol/identity.ts";
+import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import type { Service } from "../../server/service.ts";
 import { type HttpAnswer, type HttpExchange, serveReads } from "../../transport/exchange.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../version.ts";
@@ -18,6 +19,11 @@ const LEADER_MS = 500;
 const alarmsOf = (service: Service): readonly string[] => service.alarms().map(({ alarm }) => alarm.toUpperCase());
 
 async function read(service: Service, serializable: boolean, timeoutMs = service.requestTimeoutMs): Promise<void> {
+  const { applyLagMs } = service;
+  // The read would wait for its whole timeout. A probe gives up long before that, and never learns the reason.
+  if (!serializable && applyLagMs > APPLY_LAG_MS_MAX) {
+    throw new Error(`applying is stalled: a committed entry has waited for ${Math.round(applyLagMs / 1_000)} s`);
+  }
   const key = Uint8Array.of(0);
   await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, THE_MEMBER);
 }

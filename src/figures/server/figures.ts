@@ -137,6 +137,12 @@ const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
     "last applied index",
     ({ replica }) => replica.machine.applied.index,
   ),
+  applyLagMs: gauge(
+    "quorate_apply_lag_seconds",
+    "how long the oldest committed entry has waited to be applied",
+    ({ replica }) => replica.applyLagMs,
+    1e-3,
+  ),
   stateHash: own(({ replica }) => exact(replica.machine.stateHash)),
   markedIndex: own(({ replica }) => replica.machine.marked?.index ?? 0),
   markedHash: own(({ replica }) => exact(replica.machine.marked?.hash ?? "0")),

@@ -2,6 +2,8 @@
 import { StoreError } from "../../base/errors.ts";
 import { checkKey, checkLevel, checkPut, checkRange, checkTxn } from "../../kv/check.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
+import { mayExceed } from "../../kv/txn-keys.ts";
+import type { TxnCommand } from "../../machine/command.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { isReadOnlyTxn } from "../../protocol/kinds.ts";
@@ -9,6 +11,7 @@ import { isOneKey } from "../../protocol/range.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
+import { TXN_KEYS_VERSION } from "../../replica/hello.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Answers, Call, Handlers } from "./handlers.ts";
@@ -18,6 +21,7 @@ export interface KvOptions {
   readonly answers: Answers;
   readonly clock: Clock;
   readonly maxTxnOps: number;
+  readonly maxTxnKeys: number;
   readonly metrics: { range(seconds: number, isRead: boolean): void };
   readonly random: Random;
 }
@@ -27,6 +31,7 @@ export function kvHandlers({
   answers,
   clock,
   maxTxnOps,
+  maxTxnKeys,
   metrics,
   random,
 }: KvOptions): Pick<Handlers, "range" | "level" | "put" | "txn" | "compact" | "register"> {
@@ -48,6 +53,14 @@ export function kvHandlers({
     if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
     return answers.answer(await answers.inSlices(replica.machine.startTxnRead(request), call));
   }
+  /** Puts the limit into the log entry, unless a member of an older build could not read the entry then. */
+  function limited(request: TxnRequest, call: Call): TxnCommand | Promise<Response> {
+    const { peerVersions } = replica;
+    const commandOf = (): TxnCommand =>
+      peerVersions.allRead(TXN_KEYS_VERSION) ? { ...request, maxKeys: maxTxnKeys } : request;
+    if (peerVersions.allRead(TXN_KEYS_VERSION) !== undefined) return commandOf();
+    return peerVersions.settle(TXN_KEYS_VERSION, call.deadline).then(() => answers.write(commandOf(), call));
+  }
   return {
     range: (request, call) => {
       checkRange(request);
@@ -66,7 +79,8 @@ export function kvHandlers({
     },
     txn: (request, call) => {
       checkTxn(request, maxTxnOps);
-      return isReadOnlyTxn(request) ? readTxn(request, call) : request;
+      if (isReadOnlyTxn(request)) return readTxn(request, call);
+      return mayExceed(request, maxTxnKeys) ? limited(request, call) : request;
     },
     compact: async (request, call) => {
       const response = await answers.write(request, call);

@@ -1,0 +1,60 @@
+/**
+ * Which forms of log entries the other members can read. Each member names its `VERSION` in the handshake (hello.ts). An
+ * older member stops at an entry in a newer form, so nobody may propose one during a rolling upgrade.
+ */
+import { StoreError } from "../base/errors.ts";
+import type { MemberId } from "../base/ids.ts";
+import { type Clock, sleep } from "../platform/clock.ts";
+
+const POLL_MS = 10;
+
+export interface PeerVersionsOptions {
+  readonly self: MemberId;
+  readonly clock: Clock;
+  /** For this many milliseconds after the start, a member without a connection may be about to connect. */
+  readonly electionTimeoutMs: number;
+  readonly replica: {
+    readonly machine: { members(): readonly { readonly id: MemberId }[] };
+    linearizable(deadline: number): Promise<void>;
+  };
+}
+
+export class PeerVersions {
+  readonly #o: PeerVersionsOptions;
+  readonly #versions = new Map<MemberId, number>();
+  readonly #waitUntil: number;
+  /** A member that has not connected by now is down. It must not switch a newer form off for as long as it is down. */
+  #isSettled = false;
+
+  constructor(options: PeerVersionsOptions) {
+    this.#o = options;
+    this.#waitUntil = options.clock.now() + options.electionTimeoutMs;
+  }
+
+  heard(peer: MemberId, version: number): void {
+    this.#versions.set(peer, version);
+  }
+
+  /** Whether all members read this version. Undefined if that is not known yet: call `settle` and ask again. */
+  allRead(version: number): boolean | undefined {
+    let isKnown = true;
+    for (const { id } of this.#o.replica.machine.members()) {
+      const theirs = id === this.#o.self ? version : this.#versions.get(id);
+      if (theirs === undefined) isKnown = this.#isSettled;
+      else if (theirs < version) return false;
+    }
+    return isKnown ? true : undefined;
+  }
+
+  /** Waits until `allRead` has an answer: for a leader, and at most until an election timeout after the start. */
+  async settle(version: number, deadline: number): Promise<void> {
+    const { clock, replica } = this.#o;
+    // Without a leader, this member may be in a network partition, and all the others may be older.
+    await replica.linearizable(deadline);
+    while (this.allRead(version) === undefined) {
+      if (clock.now() >= this.#waitUntil) this.#isSettled = true;
+      else if (clock.now() >= deadline) throw new StoreError("TIMEOUT");
+      else await sleep(clock, POLL_MS);
+    }
+  }
+}
