@@ -155,7 +155,7 @@ function named(text) {
   return text.replaceAll(/(?<![\w$.#])_(\w+)/g, (own, name) => (classes.has(name) ? name : own));
 }
 
-/** esbuild also breaks long lines inside of strings, and Rollup would indent the second half (findings/rollup-indents-continued-strings.sh). */
+/** esbuild also breaks long lines inside of strings, and Rollup would indent the second half, which changes the string. */
 function wholeStrings(text) {
   return text.replaceAll(/(?<!\\)((?:\\\\)*)\\\n/g, "$1");
 }
