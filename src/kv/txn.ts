@@ -193,8 +193,7 @@ function* precheck(
       }
       case "put":
         precheckPut(store, op, at, leaseExists);
-        // A transaction may first delete everything from k on, and then put k with `ignoreValue`. The check for
-        // duplicate keys accepts that, although k is gone. etcd panics here.
+        // The key must still exist when the put runs, and not only before the transaction.
         if ((op.ignoreValue || op.ignoreLease) && deleted.from !== undefined && deleted.from <= toByteString(op.key)) {
           throw new StoreError("KEY_NOT_FOUND");
         }

@@ -2,6 +2,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../src/base/prng.ts";
+import type { Request, RequestOp } from "../../src/protocol/requests.ts";
 import { program, put, request } from "../support/requests.ts";
 import { testSeed } from "../support/seed.ts";
 import { answer, bytes, finishRead, Member, show } from "../support/state.ts";
@@ -44,6 +45,24 @@ describe("Store", () => {
         ...["compact", "deleteRange", "hashKv", "put", "range", "txn"],
       ].sort(),
     );
+  });
+
+  test("applies or rejects every transaction of three writes to two keys as the model does", () => {
+    const keys = [bytes("a"), bytes("b")];
+    const value = bytes("");
+    const options = [{}, { ignoreValue: true }, { ignoreLease: true }];
+    const ends = [undefined, bytes("b"), bytes("\0")];
+    const writes = keys.flatMap((key): RequestOp[] => [
+      ...options.map((more) => ({ kind: "put" as const, key, value, ...more })),
+      ...ends.map((rangeEnd) => ({ kind: "deleteRange" as const, key, rangeEnd })),
+    ]);
+    for (const success of writes.flatMap((a) => writes.flatMap((b) => writes.map((c) => [a, b, c])))) {
+      const [member, model] = [new Member(), new Model()];
+      const compare = (one: Request): void => expect(answer(() => member.ask(one))).toEqual(model.run(one));
+      for (const key of keys) compare({ kind: "put", key, value: bytes("v") });
+      compare({ kind: "txn", compare: [], success, failure: [] });
+      compare({ kind: "range", key: bytes("a"), rangeEnd: bytes("c") });
+    }
   });
 
   test(`a read at an old revision never changes (seed ${seed})`, () => {

@@ -271,12 +271,6 @@ describe("txn refuses before it changes anything", () => {
       "FUTURE_REVISION",
     ],
     ["lease before key", txn([put("absent", "", { ignoreValue: true, lease: leaseId(3) })]), "LEASE_NOT_FOUND"],
-    ["what a delete to the end took away", txn([del("a", "\0"), put("a", "", { ignoreValue: true })]), "KEY_NOT_FOUND"],
-    [
-      "the lowest such delete counts",
-      txn([del("a", "\0"), del("x", "\0"), put("b", "", { ignoreLease: true })]),
-      "KEY_NOT_FOUND",
-    ],
   ];
   test.each(cases)("%s", (_name, request, code) => {
     const member = example();
@@ -297,12 +291,6 @@ describe("txn refuses before it changes anything", () => {
       put("n", "", { ignoreValue: true }),
     ];
     expect(run(member, txn([put("x")], bad)).revision).toBe(7);
-  });
-
-  test("a delete to the end above the key does not hide it", () => {
-    const member = example();
-    expect(run(member, txn([del("b", "\0"), put("a", "", { ignoreValue: true })])).revision).toBe(7);
-    expect(show(member.ask(get("a")))).toMatchObject({ kvs: [{ value: "2", version: 3 }] });
   });
 });
 

@@ -76,14 +76,14 @@ describe("a table", () => {
     await opening();
   });
 
-  test("that would end the process in LevelDB's compaction is refused before LevelDB sees it", async () => {
-    // Four tables of one level start a compaction as soon as the database opens; keys out of order fail an assertion there.
-    await build(4);
-    const names = await tablesIn();
-    const file = join(root, "d", names.at(-1)!);
-    const bytes = await readFile(file);
-    await flip(file, bytes.indexOf("key 0012") + 2);
+  test("that is corrupt is rejected before LevelDB opens the database", async () => {
+    await build(1);
+    const file = join(root, "d", (await tablesIn())[0]!);
+    await flip(file, (await readFile(file)).indexOf("value 0"));
+    // Each opening makes LevelDB write a new log and a new manifest.
+    const files = await readdir(join(root, "d"));
     await expect(opening()).rejects.toMatchObject({ details: { reason: "damaged" } });
+    expect(await readdir(join(root, "d"))).toEqual(files);
   });
 
   test("that is gone, empty or cut short is damage", async () => {
