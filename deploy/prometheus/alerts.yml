@@ -31,6 +31,13 @@ groups:
           summary: "{{ $labels.job }} has no leader: nobody can write"
           action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/production.md#the-majority-is-gone
 
+      - alert: QuorateDiffers
+        expr: quorate_state_hash_mismatch > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has another state hash than the other members, so its data may differ"
+          action: Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.
+
       - alert: QuorateLeaderChanges
         # `increase` counts a little more than there was, so two changes are 2 or more.
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total[1h])) >= 2

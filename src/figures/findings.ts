@@ -132,19 +132,18 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
   Differs: {
     severity: "critical",
     limit: 0,
-    text: "{member} has other data than {other}, so reads get different answers",
+    text: "{member} has another state hash than the other members, so its data may differ",
     action:
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
-    isUnseen: true,
     find: ({ answering }) =>
       answering.flatMap((member) => {
-        const peers = answering.filter(({ now }) => isSame(now, member.now) !== undefined);
+        // A learner has no vote here either.
+        const voters = answering.filter((one) => !one.member.isLearner);
+        const peers = voters.filter(({ now }) => isSame(now, member.now) !== undefined);
         const others = peers.filter(({ now }) => isSame(now, member.now) === false);
         // The majority is right. If there is none, the leader is.
         const isWrong = 2 * others.length - peers.length + (member.now.isLeader === 1 ? 0 : 0.5) > 0;
-        const [other] = others;
-        if (other === undefined || !isWrong) return [];
-        return [{ member, command: `quorate member replace ${nameOf(member)}`, words: { other: nameOf(other) } }];
+        return once(others.length > 0 && isWrong, `quorate member replace ${nameOf(member)}`, { member });
       }),
   },
   ApplyStalled: {
@@ -413,17 +412,34 @@ export function findings(members: readonly MemberVitals[], asked: readonly strin
   );
 }
 
-/** Whether most members have other data than this one. */
-export function isOutvoted(id: MemberId, members: readonly MemberVitals[]): boolean {
+/**
+ * Finds a quorum of `voters` with one state hash, and says whether member `id` has the same. Undefined if there is no
+ * such quorum, or if the member's hash cannot be compared with it.
+ */
+export function agreeingQuorum(
+  id: MemberId,
+  members: readonly MemberVitals[],
+  voters: readonly MemberId[],
+): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
   const own = members.find(({ member }) => member.id === id)?.now;
-  const others = members.flatMap(({ now }) => (now && own && isSame(now, own) === false ? [now] : []));
-  return others.some((one) => 2 * others.filter((other) => isSame(one, other) === true).length > members.length);
+  if (own === undefined) return undefined;
+  const answering = members.filter((one): one is Answering => one.now !== undefined && voters.includes(one.member.id));
+  for (const verdict of [true, false]) {
+    const side = answering.filter(({ now }) => isSame(now, own) === verdict);
+    for (const one of side) {
+      const group = side.filter(({ now }) => isSame(now, one.now) === true).map(({ member }) => member.id);
+      if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
+    }
+  }
+  return undefined;
 }
 
-/** Whether two members have the same data. Undefined if they have no hash of the same entry. */
-function isSame(one: Figures, other: Figures): boolean | undefined {
-  if (one.appliedIndex === other.appliedIndex) return one.stateHash === other.stateHash;
-  return one.markedIndex === other.markedIndex && one.markedHash ? one.markedHash === other.markedHash : undefined;
+/** Whether two members have the same state. Undefined if they have no hash of the same entry. */
+function isSame(one: Partial<Figures>, other: Partial<Figures>): boolean | undefined {
+  const compare = (index: "appliedIndex" | "markedIndex", hash: "stateHash" | "markedHash"): boolean | undefined =>
+    // A member of another release may not report these figures. 0 means that the member has no hash yet.
+    one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
+  return compare("appliedIndex", "stateHash") ?? compare("markedIndex", "markedHash");
 }
 
 /** `quorate cluster` runs the members of a cluster on one machine, and systemd does not know them. */

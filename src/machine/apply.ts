@@ -9,6 +9,7 @@ import { type Budget, type Slices, sortInSlices } from "../kv/slices.ts";
 import type { Store } from "../kv/store.ts";
 import { precheckPut, runDeleteRange, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
+import type { Member } from "../protocol/key-value.ts";
 import { addedBy } from "../protocol/kinds.ts";
 import type { DeleteRangeRequest } from "../protocol/requests.ts";
 import type { LeaseListResult, OpResult, Result } from "../protocol/responses.ts";
@@ -32,7 +33,7 @@ export interface ApplyContext {
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   readonly leaseExists: (id: LeaseId) => boolean;
-  readonly begin: (id: ClusterId) => void;
+  readonly begin: (id: ClusterId, founders: readonly Member[]) => void;
   readonly counts: OperationCounts;
 }
 
@@ -98,7 +99,7 @@ export function startCommand(
       return { result: { kind: "register", clientId } };
     }
     case "clusterBegin":
-      context.begin(command.id);
+      context.begin(command.id, command.members ?? []);
       return { result: { kind: "members", members: members.list() } };
     case "clientExpire":
       applyClientExpire(context, command, term);

@@ -14,10 +14,10 @@ import { revision } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/slices.ts";
 import { decodeError, decodeResult, encodeError, encodeResult } from "../protocol/codec.ts";
-import type { KeyValue } from "../protocol/key-value.ts";
 import type { Result } from "../protocol/responses.ts";
 import type { Envelope } from "./command.ts";
 import { type ClientRecord, clientKey, encodeClient, FORM, type Form, type OperationRecord } from "./records.ts";
+import { resultSize } from "./result-size.ts";
 import type { StateHash } from "./state-hash.ts";
 import type { StateStore } from "./state-store.ts";
 
@@ -252,10 +252,10 @@ export class ClientSessions {
       client.operations.set(sequence, operation);
       this.#operations += 1;
       hash.word(operation.form);
-      if (operation.form === FORM.result) {
+      if (operation.form === FORM.result && fresh.outcome.ok) {
         this.#results.push(operation);
         this.#resultBytes += operation.bytes!.length;
-        hash.word(operation.bytes!.length);
+        hash.word(resultSize(fresh.outcome.result));
       }
       this.#makeRoom();
     } else if (client.operations.get(sequence) !== undefined) this.#hits += 1;
@@ -397,9 +397,10 @@ function operationOf(
     // All members must keep the same result. If this member has cut the result, `prevKv` may be missing only here. The
     // other members then do not keep the result, because it is too long.
     form = FORM.put;
-  } else if (!isCut) {
-    bytes = encodedIfShort(outcome.result);
-    if (bytes !== undefined) form = FORM.result;
+  } else if (!isCut && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
+    form = FORM.result;
+    // A copy, because the encoder reuses its buffer.
+    bytes = new Uint8Array(encodeResult(outcome.result));
   }
   return {
     sequence,
@@ -412,33 +413,6 @@ function operationOf(
     older: undefined,
     newer: undefined,
   };
-}
-
-/** Returns a copy, because the encoder reuses its buffer. Undefined if the result is too long. */
-function encodedIfShort(result: Result): Uint8Array | undefined {
-  if (atLeast(result) > RESULT_BYTES_MAX) return undefined;
-  const bytes = encodeResult(result);
-  return bytes.length > RESULT_BYTES_MAX ? undefined : new Uint8Array(bytes);
-}
-
-/** A lower bound for the length of the encoded result. */
-function atLeast(result: Result): number {
-  switch (result.kind) {
-    case "put":
-      return result.prevKv === undefined ? 0 : contentOf(result.prevKv);
-    case "range":
-      return result.kvs.reduce((sum, kv) => sum + contentOf(kv), 0);
-    case "deleteRange":
-      return result.prevKvs.reduce((sum, kv) => sum + contentOf(kv), 0);
-    case "txn":
-      return result.results.reduce((sum, one) => sum + atLeast(one), 0);
-    default:
-      return 0;
-  }
-}
-
-function contentOf({ key, value }: KeyValue): number {
-  return key.length + value.length;
 }
 
 function answerOf({ form, revision: at, bytes }: KeptOperation): Result {

@@ -19,8 +19,9 @@ import {
   text,
   tuple,
 } from "../protocol/fields.ts";
+import type { Member } from "../protocol/key-value.ts";
 import { REQUESTS } from "../protocol/kinds.ts";
-import { alarmAction, alarmType, cluster } from "../protocol/parts.ts";
+import { alarmAction, alarmType, cluster, memberInfo } from "../protocol/parts.ts";
 import type { AlarmType, AuthRequest, OfKind, Request, TxnRequest } from "../protocol/requests.ts";
 
 /** Each of these commands is part of a Raft configuration change. The machine may still reject it (M6). */
@@ -79,7 +80,14 @@ interface Commands extends MembershipCommands, UsersCommands {
    * id, and a cluster that begins again without data has another one. If the cluster has an id, the command does
    * nothing.
    */
-  clusterBegin: { id: ClusterId };
+  clusterBegin: {
+    id: ClusterId;
+    /**
+     * The leader's list of the founders. Each founder begins with the list of its own options, which may spell an
+     * address differently. This list replaces them all. Absent in entries of older builds.
+     */
+    members?: readonly Member[] | undefined;
+  };
   /** Removes clients that were silent for long. In an entry of another term, the command does nothing. */
   clientExpire: {
     term: Term;
@@ -156,7 +164,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   authEnable: [111, { signingKey: bytes }],
   userAdd: [112, password],
   userChangePassword: [113, password],
-  clusterBegin: [114, { id: cluster }],
+  clusterBegin: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
 });
 
 /** A command with the call that waits for it, and with the client and user that sent it. */

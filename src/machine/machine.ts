@@ -143,7 +143,7 @@ export interface MachineMetrics extends Readonly<OperationCounts> {
   readonly clientSessions: ClientSessionMetrics;
 }
 
-/** The records of the first members, which the log does not contain. */
+/** The records of the first members, from this member's options. The first entry of the log replaces them. */
 export function memberRecords(members: readonly Member[]): (readonly [key: Uint8Array, value: Uint8Array])[] {
   return members.map((member) => [memberKey(member.id), encodeMember({ kind: "member", member })]);
 }
@@ -355,7 +355,7 @@ export class Machine {
       clientSessions: this.clientSessions,
       users: this.users,
       leaseExists: (id) => this.lessor.lookup(id) !== undefined,
-      begin: (id) => this.#begin(id),
+      begin: (id, founders) => this.#begin(id, founders),
       counts: this.#counts,
     };
   }
@@ -567,13 +567,14 @@ export class Machine {
     return { ...read(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)), cursor };
   }
 
-  #begin(id: ClusterId): void {
+  #begin(id: ClusterId, founders: readonly Member[]): void {
     // An earlier leader may have begun the cluster, and lost its leadership before anybody knew that.
     if (this.clusterId !== NO_CLUSTER) return;
     this.clusterId = id;
     const record = encodeCluster(id);
     this.#backend.write(CLUSTER_KEY, record);
     this.#hash.bytes(record);
+    this.#members.begin(founders);
   }
 
   /** Call this between two entries, before each flush. */

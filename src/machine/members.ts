@@ -30,6 +30,11 @@ export class MemberStore {
     this.#list = undefined;
   }
 
+  /** Replaces the records that came from this member's options. From now on, all records come from the log. */
+  begin(founders: readonly Member[]): void {
+    for (const member of founders) this.#save({ kind: "member", member });
+  }
+
   /** By id, ascending. */
   list(): readonly Member[] {
     this.#list ??= [...this.#byId.values()].sort((a, b) => compareIds(a.id, b.id));

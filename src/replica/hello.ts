@@ -57,6 +57,8 @@ const VERSION = 3;
 const FIRST_VERSION = 2;
 /** From this version on, a member reads `maxKeys` in a transaction's entry. */
 export const TXN_KEYS_VERSION = 3;
+/** From this version on, a member reads the list of founders in the log's first entry. */
+export const FOUNDERS_VERSION = 3;
 const HELLO_HEAD = 14;
 
 export function encodeHello(hello: Hello, version: number = VERSION): Uint8Array {

@@ -43,7 +43,7 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import { Departure } from "./departure.ts";
 import { bestSuccessor, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { decodeHello, encodeHello, isNew, requireSameLog, versionIn } from "./hello.ts";
+import { decodeHello, encodeHello, FOUNDERS_VERSION, isNew, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import { type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
@@ -53,6 +53,7 @@ import { PeerVersions } from "./peer-versions.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
 import { Revokes } from "./revokes.ts";
+import { SecondClusterGuard } from "./second-cluster.ts";
 import { SpaceKeeper } from "./space-keeper.ts";
 
 /** etcd refuses new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
@@ -112,6 +113,7 @@ export class Replica {
   readonly #departure: Departure;
   readonly #compaction: CompactionRunner;
   readonly #space: SpaceKeeper;
+  readonly #secondCluster: SecondClusterGuard;
   /** Memory for commands that are proposed and not applied yet. */
   readonly #slab = new Slab();
   #state: StateBackend;
@@ -205,6 +207,7 @@ export class Replica {
     this.peerVersions = new PeerVersions({ ...on, replica: this });
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
     this.#space = new SpaceKeeper(() => this.#state, world.log);
+    this.#secondCluster = new SecondClusterGuard({ ...on, replica: this });
     this.#departure = new Departure({
       ...on,
       conf: () => this.conf,
@@ -454,14 +457,20 @@ export class Replica {
       this.#driver.poke();
       // The first caller already gets the cluster's id. A member alone needs only milliseconds for it.
       await Promise.race([this.begun, this.stopped]);
+      if (this.#mesh !== undefined && this.isRunning) await this.#secondCluster.listenIfStoppedBefore();
     }
     if (this.machine.compactionPending) void this.#compaction.run();
   }
 
-  /** Hands leadership to another voter. Resolves when this member no longer leads, or after two election timeouts. */
-  async handOver(): Promise<void> {
+  /**
+   * Hands leadership to another voter, or to one of `candidates`. Resolves when this member no longer leads, or after
+   * two election timeouts.
+   */
+  async handOver(candidates?: readonly MemberId[]): Promise<void> {
     if (this.soft.role !== "leader") return;
-    const best = bestSuccessor(this.#raft.status());
+    const status = this.#raft.status();
+    const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
+    const best = bestSuccessor({ ...status, progress });
     if (best === undefined || !this.transferLeader(best)) return;
     await this.#until(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
   }
@@ -496,7 +505,7 @@ export class Replica {
     this.#end(undefined);
   }
 
-  /** Ends the member because most members have other data. It does not start again with this directory. */
+  /** Ends the member because a quorum has other keys. It does not start again with this directory. */
   async outvoted(): Promise<void> {
     await this.#world.disk.makeDirectory(OTHER_DATA).catch(() => {});
     this.fail(otherData());
@@ -632,10 +641,14 @@ export class Replica {
 
   /** The data of the log's first entry. Another leader may have written one too: the first that is committed counts. */
   #beginning(): Uint8Array {
+    const founders = this.machine.members();
+    // A single founder has no other list to agree with. A founder of an older release could not read the list.
+    const isListed = founders.length > 1 && this.peerVersions.allRead(FOUNDERS_VERSION) !== false;
+    const members = isListed ? founders : undefined;
     return encodeEnvelope({
       ...{ proposer: this.id, incarnation: this.incarnation, ref: 0 },
       ...{ clientId: 0, sequence: 0, lowestUnacknowledged: 0, user: THE_MEMBER },
-      command: { kind: "clusterBegin", id: clusterId(randomId(this.#world.random)) },
+      command: { kind: "clusterBegin", id: clusterId(randomId(this.#world.random)), members },
     });
   }
 
@@ -648,6 +661,7 @@ export class Replica {
       onApplied: (applied, entry, change) => {
         // First the Raft core: from here on, it must count votes by the new configuration.
         if (entry.kind === "confChange") this.#membership.applied(entry, change);
+        else if (applied.envelope?.command.kind === "clusterBegin") this.#membership.follow();
         // Then the caller who waits for this request.
         this.#proposals.applied(applied);
         // Then the callers whose entries a newer term has replaced.
@@ -765,6 +779,11 @@ export class Replica {
           header: () => this.#header(),
           members: () => this.machine.members(),
         }),
+      otherCluster: {
+        isWanted: () => this.#secondCluster.isAlone,
+        onProven: (peer) => this.#secondCluster.dialled(peer),
+      },
+      onUnknown: (peer) => this.#secondCluster.dialled(peer),
       isRemoved: (peer) => this.#membership.refuses(peer),
       onRemoved: () => this.#departure.removed("informed"),
     };

@@ -20,7 +20,7 @@ import { MESSAGE_ROOM } from "../protocol/codec.ts";
 import { type Identity, THE_MEMBER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
-import type { Alarm, RangeResult, Response, Result } from "../protocol/responses.ts";
+import type { Alarm, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
 import { Queues } from "../recipes/server/queues.ts";
 import type { OwnedWorld } from "../replica/opening.ts";
@@ -43,7 +43,7 @@ import { Answers } from "./services/handlers.ts";
 import { checkForm, kvHandlers, readNow } from "./services/kv.ts";
 import { leaseHandlers } from "./services/lease.ts";
 import { Logins } from "./services/logins.ts";
-import { maintenanceHandlers } from "./services/maintenance.ts";
+import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
 import { MemberService } from "./services/members.ts";
 import { SnapshotSessions } from "./services/snapshot-sessions.ts";
 import { MemberStatus, type ServerStatus } from "./services/status.ts";
@@ -149,6 +149,7 @@ export class Server implements Service {
     this.#vitals = new Vitals({
       ...{ ...on, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
       listeners: this.#listeners.etcd.meter,
+      hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
     });
     this.#leases = leases;
 
@@ -224,7 +225,8 @@ export class Server implements Service {
   }
 
   /**
-   * Answers a request of another member: for something that only the leader knows, or for the figures of this member.
+   * Answers a request of another member: for something that only the leader knows, or for the figures or the keys' hash
+   * of this member.
    */
   #serve(request: Request, deadline: number): Promise<Result> {
     switch (request.kind) {
@@ -232,6 +234,8 @@ export class Server implements Service {
         return this.#members.servePromote(request, deadline);
       case "vitals":
         return Promise.resolve(this.#vitals.own(request));
+      case "hashKv":
+        return this.#hashKv(request.revision ?? 0, deadline);
       case "leaseKeepAlive":
       case "leaseTimeToLive":
       case "leases":
@@ -239,6 +243,10 @@ export class Server implements Service {
       default:
         return Promise.reject(new StoreError("INVALID_REQUEST"));
     }
+  }
+
+  #hashKv(revision: number, deadline: number): Promise<HashKvResult> {
+    return hashKv(this.#replica, this.#answers, revision, { callerDeadline: deadline });
   }
 
   /** Without `identity`, the caller is the embedding program. */
@@ -301,6 +309,10 @@ export class Server implements Service {
 
   get isWithoutLeader(): boolean {
     return this.#watches.isWithoutLeader;
+  }
+
+  get hasStateHashMismatch(): boolean {
+    return this.#vitals.consistency.hasMismatch;
   }
 
   onLeader(changed: () => void): void {

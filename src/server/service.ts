@@ -48,6 +48,8 @@ export interface Service {
   leader(): LeaderChange;
   /** The member has had no leader for a few election timeouts. It then refuses callers that require one. */
   readonly isWithoutLeader: boolean;
+  /** The member's state hash differs from that of a quorum, so its data may differ. */
+  readonly hasStateHashMismatch: boolean;
   /** Calls `changed` after each change of `leader()`. */
   onLeader(changed: () => void): void;
   /** The members of the cluster, as this member knows them. */

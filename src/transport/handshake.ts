@@ -26,6 +26,10 @@
  * To refuse, a side closes the connection with the reason "CODE: text". A member stops when it is told that it was
  * removed. A stranger must not be able to stop it. So this refusal counts only after the welcome, which proves who
  * sends it.
+ *
+ * A member that is dialled for another cluster usually refuses the first frame. With `otherCluster`, it first repeats
+ * the ids from that frame in its challenge, because only then does the dialling side send its proof. It refuses after
+ * the proof, and gives no proof itself.
  */
 import { concatBytes, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { type ErrorCode, FAILURES, messageOf, StoreError } from "../base/errors.ts";
@@ -72,6 +76,15 @@ export interface HandshakeOptions {
   readonly onHello: (peer: MemberId, bytes: Uint8Array) => Promise<void>;
   /** Called when the other side has proved itself. Return an error to refuse it. */
   readonly admit: (peer: Peer) => StoreError | undefined;
+  readonly otherCluster?: OtherCluster | undefined;
+}
+
+/** For a member that must know whether members of another cluster dial it. */
+export interface OtherCluster {
+  /** Whether to ask such a member for its proof. */
+  readonly isWanted: () => boolean;
+  /** Such a member has proved that it knows the secret, and was refused. */
+  readonly onProven: (peer: Peer) => void;
 }
 
 /** The other member, after it has proved itself. */
@@ -107,6 +120,8 @@ export class Handshake {
   #challenge: Uint8Array = new Uint8Array(0);
   #peer: Peer | undefined;
   #proven = false;
+  /** The other side belongs to another cluster, and gets this error after its proof. */
+  #mismatch: StoreError | undefined;
   #readySent = false;
   #readyCame = false;
 
@@ -193,6 +208,11 @@ export class Handshake {
       case "proof":
         requireLength(frame, HEAD + PROOF);
         this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF));
+        if (this.#mismatch !== undefined) {
+          this.refuse(this.#mismatch);
+          this.#o.otherCluster?.onProven(this.#peer!);
+          return;
+        }
         this.#admit((refusal) => {
           if (refusal.code === "MEMBER_REMOVED" && this.#isForMessages) this.#welcome();
         });
@@ -250,8 +270,13 @@ export class Handshake {
     if (purpose === undefined) throw new RangeError(`unknown purpose ${frame[HEAD]}`);
     this.#purpose = purpose;
     const from = memberId(view.getBigUint64(HEAD + 10));
-    if (purpose !== "question") {
-      this.#checkCluster(clusterId(view.getBigUint64(HEAD + 2)));
+    let answersAs: Pick<PeerIdentity, "id" | "clusterId"> = self;
+    const theirs = clusterId(view.getBigUint64(HEAD + 2));
+    if (this.#isForMessages && theirs !== self.clusterId && this.#o.otherCluster?.isWanted() === true) {
+      this.#mismatch = this.#otherCluster(theirs);
+      answersAs = { id: memberId(view.getBigUint64(HEAD + 18)), clusterId: theirs };
+    } else if (purpose !== "question") {
+      this.#checkCluster(theirs);
       const to = memberId(view.getBigUint64(HEAD + 18));
       if (to !== self.id) {
         throw new StoreError("MEMBER_MISMATCH", {
@@ -270,8 +295,8 @@ export class Handshake {
     const body = new Uint8Array(45);
     const answer = viewOf(body);
     body[0] = secret === undefined ? 0 : 1;
-    answer.setBigUint64(1, self.clusterId);
-    answer.setBigUint64(9, self.id);
+    answer.setBigUint64(1, answersAs.clusterId);
+    answer.setBigUint64(9, answersAs.id);
     writeCounter(body, 17, self.incarnation);
     answer.setUint32(25, maxFrameBytes);
     body.set(random.bytes(NONCE), 29);
@@ -301,12 +326,15 @@ export class Handshake {
   }
 
   #checkCluster(theirs: ClusterId): void {
+    if (theirs !== this.#o.self.clusterId) throw this.#otherCluster(theirs);
+  }
+
+  #otherCluster(theirs: ClusterId): StoreError {
     const ours = this.#o.self.clusterId;
-    if (theirs === ours) return;
     // Usually only one of the two was restored, or each from another backup. The text must fit into the 123 bytes with
     // which a WebSocket can close.
     const cluster = `${formatId(ours)}, not ${formatId(theirs)}`;
-    throw new StoreError("CLUSTER_MISMATCH", {
+    return new StoreError("CLUSTER_MISMATCH", {
       message: `member ${formatId(this.#o.self.id)} is of cluster ${cluster} (docs/backup.md#restore)`,
     });
   }

@@ -15,6 +15,7 @@ import {
   HANDSHAKE_BYTES_MAX,
   Handshake,
   isHandshakeFrame,
+  type OtherCluster,
   type Peer,
   type PeerIdentity,
   type Purpose,
@@ -53,6 +54,8 @@ export interface PeerMeshOptions {
    * unless this call makes it a peer.
    */
   readonly onUnknown?: (peer: Peer) => void;
+  /** Absent: a member of another cluster is refused before it can prove anything. */
+  readonly otherCluster?: OtherCluster;
   /** Whether a member was removed. A removed member never comes back. */
   readonly isRemoved?: (id: MemberId) => boolean;
   /** A peer that has proved itself says that this member was removed. */
@@ -526,7 +529,8 @@ export class PeerMesh {
 
   #handshakeOptions(admit: (proven: Peer) => StoreError | undefined): ConstructorParameters<typeof Handshake>[1] {
     const { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, handshakeMs = HANDSHAKE_MS } = this.#o;
-    return { self, clock, random, hmac, secret, maxFrameBytes, timeoutMs: handshakeMs, hello, onHello, admit };
+    const own = { timeoutMs: handshakeMs, admit, otherCluster: this.#o.otherCluster };
+    return { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, ...own };
   }
 
   /**

@@ -138,6 +138,12 @@ test.skipIf(!hasPromtool)(
   },
 );
 
+test.skipIf(!hasPromtool)("QuorateDiffers fires when a member reports a state hash mismatch", () => {
+  const scrapes = new Scrapes();
+  for (let i = 0; i < 4; i++) scrapes.add(new Map([["n1", "quorate_state_hash_mismatch 1\n"]]));
+  scrapes.check(["QuorateDiffers"], ',alertname="QuorateDiffers"');
+});
+
 test.skipIf(!hasPromtool)("QuorateDescriptors and QuorateBusyLoop fire", () => {
   // A process that has nearly used up what it may open and works for long at a time, and its page for ten minutes.
   const program = `
@@ -184,5 +190,6 @@ test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
 
 test("each alert has its cause here", () => {
   const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
+  firing.push("QuorateDiffers");
   expect(firing.sort()).toEqual([...alerts].sort());
 });

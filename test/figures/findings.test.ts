@@ -2,8 +2,8 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { memberId } from "../../src/base/ids.ts";
-import { type Figures, type MemberVitals, type Sample, trendsOf } from "../../src/figures/figures.ts";
-import { FINDINGS, type FindingId, findings, isOutvoted } from "../../src/figures/findings.ts";
+import { type Figures, type MemberVitals, type Sample, trendsOf, withNames } from "../../src/figures/figures.ts";
+import { agreeingQuorum, FINDINGS, type FindingId, findings } from "../../src/figures/findings.ts";
 
 const DAY_MS = 86_400_000;
 const NOW = 1_700_000_000_000;
@@ -42,13 +42,19 @@ const silent = { now: undefined, error: "no connection", version: "", peers: [] 
 const with3 = (now: Partial<Figures>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
 const all = (now: Partial<Figures>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
 
+/** For each member: whether it has the state hash of a quorum. */
+function verdicts(members: readonly MemberVitals[]): (boolean | undefined)[] {
+  const voters = members.filter(({ member }) => !member.isLearner).map(({ member }) => member.id);
+  return members.map(({ member }) => agreeingQuorum(member.id, members, voters)?.isSame);
+}
+
 /** Each trouble: the members that have it, the sentence and the command. */
 const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], text: string, command: string]>> = {
   ClusterDown: [[], "no member of the cluster answers", "systemctl start quorate"],
   NoLeader: [all({ isLeaderless: 1 }), "the cluster has no leader: nobody can write", "systemctl start quorate"],
   Differs: [
     with3({ stateHash: 8 }),
-    "n3 has other data than n1, so reads get different answers",
+    "n3 has another state hash than the other members, so its data may differ",
     "quorate member replace n3",
   ],
   ApplyStalled: [
@@ -199,7 +205,38 @@ test("members that are never at the same entry compare their data at an older on
   expect(findings([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
   const members = [busy(1, 5), busy(2, 5), busy(3, 6)];
   expect(findings(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["Differs n3"]);
-  expect(members.map(({ member }) => isOutvoted(member.id, members))).toEqual([false, false, true]);
+  expect(verdicts(members)).toEqual([true, true, false]);
+});
+
+test("a missing hash is no evidence of a mismatch", () => {
+  const without = (i: number, name: string, now: Partial<Figures> = {}): MemberVitals => {
+    const kept = Object.entries({ ...HEALTHY, ...now }).filter(([each]) => each !== name);
+    return member(i, {
+      now: withNames(
+        kept.map(([each]) => each),
+        kept.map(([, value]) => value),
+      ),
+    });
+  };
+  const marked = { appliedIndex: 9_000, markedIndex: 8_192, markedHash: 5 };
+  for (const members of [
+    [without(1, "stateHash"), without(2, "stateHash"), member(3)],
+    [without(1, "appliedIndex"), without(2, "appliedIndex"), without(3, "appliedIndex", { stateHash: 8 })],
+    [without(1, "", marked), without(2, "", marked), without(3, "markedHash", { markedIndex: 8_192 })],
+  ]) {
+    expect(findings(members)).toEqual([]);
+    expect(verdicts(members)).not.toContain(false);
+  }
+});
+
+test("a learner's hash does not count against a voter, but a quorum's counts against a learner", () => {
+  const learner = (now: Partial<Figures>): MemberVitals =>
+    member(4, { member: { ...member(4).member, isLearner: true }, now: { ...HEALTHY, ...now } });
+  const [, , odd] = with3({ stateHash: 8 });
+  expect(verdicts([member(1), odd!, learner({})])).toEqual([undefined, undefined, undefined]);
+  expect(verdicts([member(1), member(2), member(3), learner({ stateHash: 8 })])).toEqual([true, true, true, false]);
+  const differs = findings([member(1), odd!, learner({ stateHash: 8 })]).filter(({ id }) => id === "Differs");
+  expect(differs.map(({ member }) => member)).not.toContain("n1");
 });
 
 test("a member that writes fast is not behind because it answered earlier", () => {

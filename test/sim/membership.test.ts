@@ -201,6 +201,8 @@ test("the only founder of a cluster that has grown loses its data: no client tak
   await world.settle(client.put("a", "1"));
   cluster.kill("n1", "stays");
   world.host("n1").replaceDisk();
+  // Otherwise n1 stops as soon as the other member dials it.
+  cluster.kill(cluster.names[1]!, "stays");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1")?.status().role === "leader", 30_000)).toBe(true);
   const error = await world.settle(

@@ -35,6 +35,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
     watch: () => ({ request() {}, resume() {}, close() {} }),
     leader: () => ({ term: 0, member: undefined }),
     isWithoutLeader: false,
+    hasStateHashMismatch: false,
     onLeader() {},
     members: () => [],
     alarms: () => [],

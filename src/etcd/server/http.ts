@@ -85,6 +85,7 @@ async function probeAnswer(
   if (ready) {
     all.set("data_corruption", async () => {
       if (alarmsOf(service).includes("CORRUPT")) throw new Error("alarm activated: CORRUPT");
+      if (service.hasStateHashMismatch) throw new Error("the state hash differs from that of a quorum");
     });
     all.set("linearizable_read", () => read(service, false));
     all.set("non_learner", async () => {

@@ -32,6 +32,7 @@ export interface Measured {
   readonly logins: Logins;
   readonly passwords: Passwords;
   readonly snapshots: SnapshotSessions;
+  readonly consistency: { readonly hasMismatch: boolean };
   /** The next two are from the last sample. */
   readonly process: ProcessFigures;
   readonly lately: Lately;
@@ -188,6 +189,9 @@ const CODES = [
 /** Only in `/metrics`. */
 const OTHERS: readonly Figure<Value>[] = [
   gauge("etcd_server_is_learner", "1 if this member is a learner", ({ replica }) => Number(replica.isLearner)),
+  gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
+    Number(member.consistency.hasMismatch),
+  ),
   gauge("etcd_server_proposals_committed_total", "last committed index", "proposalsCommitted"),
   gauge("quorate_state_unflushed_bytes", "changes of the state that are not flushed yet", "stateUnflushedBytes"),
   gauge("quorate_log_first_index", "first log entry that followers can get without a snapshot", "firstIndex"),

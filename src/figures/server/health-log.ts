@@ -1,14 +1,15 @@
 /**
  * Logs each problem of the cluster (a finding, health/findings.ts) when it begins, and again when it ends. The leader
- * does so for the whole cluster. While there is no leader, each member does. A member that has other data than most
- * members stops.
+ * does so for the whole cluster. While there is no leader, each member does. Each round also compares the state
+ * hashes (consistency.ts).
  */
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { VitalsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { named } from "../figures.ts";
-import { type Finding, findings, isOutvoted } from "../findings.ts";
+import { type MemberVitals, named } from "../figures.ts";
+import { type Finding, findings } from "../findings.ts";
+import type { ConsistencyCheck } from "./consistency.ts";
 
 const ROUND_MS = 60_000;
 
@@ -18,6 +19,7 @@ export interface HealthLogOptions {
   readonly replica: Replica;
   /** Asks all members. */
   readonly vitals: () => Promise<VitalsResult>;
+  readonly consistency: ConsistencyCheck;
   readonly isLeaderless: () => boolean;
 }
 
@@ -43,10 +45,16 @@ export class HealthLog {
   }
 
   async #round(): Promise<void> {
-    const { log, replica, vitals, isLeaderless } = this.#o;
+    const { replica, vitals, consistency } = this.#o;
+    const { machine } = replica;
     const members = named(await vitals());
     if (!replica.isRunning) return;
-    if (isOutvoted(replica.id, members)) return replica.outvoted(); // Reads would get wrong answers.
+    this.#report(members);
+    await consistency.round(members, machine);
+  }
+
+  #report(members: readonly MemberVitals[]): void {
+    const { log, replica, isLeaderless } = this.#o;
     if (replica.soft.role !== "leader" && !isLeaderless()) {
       this.#known = new Map();
       return;

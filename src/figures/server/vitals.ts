@@ -13,6 +13,7 @@ import type { Part } from "../../replica/parts.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { FIVE_MINUTES, type Sample, type Trends, trendsOf, withNames } from "../figures.ts";
 import { hostsOf } from "../findings.ts";
+import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
 import { figuresText, type Measured, newestOf, sampleOf } from "./figures.ts";
 import { HealthLog } from "./health-log.ts";
 import { type Lately, MetricsSink, type ProcessFigures } from "./metrics.ts";
@@ -24,7 +25,9 @@ const SAMPLES = 360;
 const ANSWER_MS = 1_000;
 const RETRY_MS = 50;
 
-export interface VitalsOptions extends Omit<Measured, "counts" | "process" | "lately"> {
+export interface VitalsOptions
+  extends Omit<Measured, "counts" | "process" | "lately" | "consistency">,
+    ConsistencyOptions {
   readonly log: Logger;
   readonly metrics: MetricsSink;
   readonly ownCommand?: string | undefined;
@@ -35,6 +38,7 @@ export interface VitalsOptions extends Omit<Measured, "counts" | "process" | "la
 export { MetricsSink };
 
 export class Vitals implements Part {
+  readonly consistency: ConsistencyCheck;
   readonly #o: VitalsOptions;
   readonly #ring = new Ring();
   #process: ProcessFigures;
@@ -45,7 +49,9 @@ export class Vitals implements Part {
 
   constructor(options: VitalsOptions) {
     this.#o = options;
-    this.#log = new HealthLog({ ...options, vitals: () => this.all({ kind: "vitals" }) });
+    const consistency = new ConsistencyCheck(options);
+    this.consistency = consistency;
+    this.#log = new HealthLog({ ...options, consistency, vitals: () => this.all({ kind: "vitals" }) });
     this.#process = options.metrics.process();
     this.#lately = options.metrics.lately();
   }
@@ -65,13 +71,14 @@ export class Vitals implements Part {
 
   stop(): void {
     this.#log.stop();
+    this.consistency.stop();
     this.#timer?.cancel();
   }
 
   measured(): Measured {
     const { replica } = this.#o;
     const counts = { ...replica.metrics(), ...replica.machine.metrics };
-    return { ...this.#o, counts, process: this.#process, lately: this.#lately };
+    return { ...this.#o, counts, consistency: this.consistency, process: this.#process, lately: this.#lately };
   }
 
   /** What Prometheus reads. */

@@ -38,6 +38,11 @@ export class Publisher implements Part {
     this.publish();
   }
 
+  /** The first entry of the log may have replaced this member's record with the leader's version of it. */
+  termApplied(): void {
+    this.publish();
+  }
+
   /** Call this when the member's addresses are known. */
   publish(): void {
     const { name, bootstrap, clock, replica, clientUrls } = this.#o;

@@ -36,6 +36,9 @@ export interface Call extends CallOptions {
   readonly user: number;
 }
 
+/** What ends a long read early. */
+export type ReadCall = Pick<Call, "callerDeadline" | "signal">;
+
 export type Handler<Q extends Request = Request> = (request: Q, call: Call) => Promise<Response> | Command;
 type HandlersOf<K extends Request["kind"]> = { readonly [J in K]: Handler<Extract<Request, { readonly kind: J }>> };
 type AsSentKind = (typeof AS_SENT)[number];
@@ -130,7 +133,11 @@ export class Answers {
   }
 
   /** Reads in slices, so that the event loop can go on. `prepare` returns the number of steps for the next slice. */
-  async inSlices<R>(steps: Steps<R>, { callerDeadline, signal }: Call, prepare?: () => Promise<number>): Promise<R> {
+  async inSlices<R>(
+    steps: Steps<R>,
+    { callerDeadline, signal }: ReadCall,
+    prepare?: () => Promise<number>,
+  ): Promise<R> {
     try {
       for (;;) {
         const result = steps.step(prepare === undefined ? READ_STEPS_PER_TURN : await prepare());

@@ -5,7 +5,7 @@ import type { Clock } from "../../platform/clock.ts";
 import type { AlarmRequest, VitalsRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, Response, VitalsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { type Answers, type Call, type Handlers, READ_STEPS_PER_TURN } from "./handlers.ts";
+import { type Answers, type Call, type Handlers, READ_STEPS_PER_TURN, type ReadCall } from "./handlers.ts";
 import type { SnapshotSessions } from "./snapshot-sessions.ts";
 import type { MemberStatus } from "./status.ts";
 
@@ -64,7 +64,12 @@ async function alarm(
 }
 
 /** Hashes the records in the order in which the state stores them, so they can be read in bulk. */
-function hashKv(replica: Replica, answers: Answers, revision: number, call: Call): Promise<HashKvResult> {
+export async function hashKv(
+  replica: Replica,
+  answers: Answers,
+  revision: number,
+  call: ReadCall,
+): Promise<HashKvResult> {
   const read = replica.machine.startHashKv(revision);
   return answers.inSlices(read, call, async () => {
     const { next } = read.cursor;
