@@ -144,9 +144,21 @@ function removeAbandoned() {
 /** Two builds may end at the same time: either of them will do. */
 function replace() {
   const old = `${fresh}-old`;
-  if (existsSync(dist)) renameSync(dist, old);
-  renameSync(fresh, dist);
-  rmSync(old, { recursive: true, force: true });
+  if (existsSync(dist)) move(dist, old);
+  move(fresh, dist);
+  rmSync(old, { recursive: true, force: true, maxRetries: 5 });
+}
+
+/** Windows does not rename a directory while a virus scanner reads a new file in it. So there, this retries for ten seconds. */
+function move(from, to) {
+  for (let retries = process.platform === "win32" ? 100 : 0; ; retries--) {
+    try {
+      return renameSync(from, to);
+    } catch (error) {
+      if (retries === 0) throw error;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+    }
+  }
 }
 
 /** esbuild calls a class that names itself `_Client`, and stack traces would show that. It does so at each step, so this is the last one. */

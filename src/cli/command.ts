@@ -1,12 +1,14 @@
 /**
  * Runs a command for `lock` and `watch`, and ends all processes that it has started. The command gets a process group
- * of its own, so that one signal reaches them all.
+ * of its own, so that one signal reaches them all. Windows has neither process groups nor signals: see `signalTree`.
  */
-import { type ChildProcess, type StdioOptions, spawn } from "node:child_process";
+import { type ChildProcess, type StdioOptions, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
+import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { LONGEST_MS } from "../platform/node/clock.ts";
+import { isWindows } from "../platform/node/windows.ts";
 
 /** The time between SIGTERM and SIGKILL, in which processes can clean up. */
 const GRACE_MS = 5_000;
@@ -41,13 +43,14 @@ export async function runCommand(
   env: Readonly<Record<string, string>>,
   { hold, input }: { readonly hold?: LockDeadline; readonly input?: Uint8Array } = {},
 ): Promise<number | string | undefined> {
-  const watchdog = startWatchdog();
+  // On Windows, Node.js itself kills a child that is not detached when this process ends.
+  const watchdog = isWindows ? undefined : startWatchdog();
   let child: ChildProcess;
   try {
     const stdio: StdioOptions = [input === undefined ? "inherit" : "pipe", "inherit", "inherit"];
-    child = spawn(file, args, { stdio, detached: true, env: { ...process.env, ...env } });
+    child = spawn(file, args, { stdio, detached: !isWindows, env: { ...process.env, ...env } });
   } catch (error) {
-    watchdog.stdin?.end();
+    watchdog?.stdin?.end();
     throw error;
   }
   child.stdin?.on("error", () => {}); // The command need not read its input.
@@ -57,21 +60,22 @@ export async function runCommand(
     child.once("exit", (code, by) => resolve(code ?? 128 + constants.signals[by!]));
   });
   if (child.pid === undefined) {
-    watchdog.stdin?.end();
+    watchdog?.stdin?.end();
     return ended;
   }
   const group = child.pid;
-  watchdog.stdin?.write(`${group}\n`);
+  watchdog?.stdin?.write(`${group}\n`);
+  const send = (signal: NodeJS.Signals): void => (isWindows ? signalTree(child, signal) : signalGroup(group, signal));
 
   let killing: NodeJS.Timeout | undefined;
   let killedAt: number | undefined;
   const kill = (): void => {
     killedAt ??= performance.now();
-    signalGroup(group, "SIGKILL");
+    send("SIGKILL");
   };
   const end = (signal: NodeJS.Signals): void => {
     killing ??= setTimeout(kill, GRACE_MS);
-    signalGroup(group, signal);
+    send(signal);
   };
 
   let isOver = false;
@@ -89,8 +93,8 @@ export async function runCommand(
     SIGTERM: () => end("SIGTERM"),
     SIGHUP: () => end("SIGHUP"),
     SIGQUIT: () => end("SIGQUIT"),
-    SIGINT: () => (process.stdin.isTTY ? signalGroup(group, "SIGINT") : end("SIGINT")),
-    SIGWINCH: () => signalGroup(group, "SIGWINCH"),
+    SIGINT: () => (process.stdin.isTTY ? send("SIGINT") : end("SIGINT")),
+    SIGWINCH: () => send("SIGWINCH"),
   };
   if (hold !== undefined) {
     const stop = (): void => {
@@ -113,8 +117,8 @@ export async function runCommand(
 
   try {
     const result = await ended;
-    if (hold !== undefined || killing !== undefined) {
-      // The command may have left processes behind.
+    if (!isWindows && (hold !== undefined || killing !== undefined)) {
+      // The command may have left processes behind. On Windows, nothing leads to them once the command has ended.
       if (runs(group)) end("SIGTERM");
       while (runs(group)) {
         if (killedAt !== undefined && performance.now() - killedAt > UNKILLED_MS) {
@@ -130,7 +134,7 @@ export async function runCommand(
     clearTimeout(looking);
     hold?.lost.removeEventListener("abort", kill);
     for (const [signal, handler] of Object.entries(handlers)) process.off(signal, handler);
-    watchdog.stdin?.end("over\n");
+    watchdog?.stdin?.end("over\n");
   }
 }
 
@@ -154,6 +158,21 @@ function signalGroup(group: number, signal: NodeJS.Signals): void {
   } catch {
     // The group has ended, or belongs to another user. `runs` finds out.
   }
+}
+
+/**
+ * Windows cannot ask a process to end. So each signal that would end the command kills it, with its descendants. The
+ * command shares the console, which tells it of Ctrl-C and of a new size.
+ */
+function signalTree(child: ChildProcess, signal: NodeJS.Signals): void {
+  // After the exit, another process may have the id.
+  const hasExited = child.exitCode !== null || child.signalCode !== null;
+  if (hasExited || signal === "SIGINT" || signal === "SIGWINCH") return;
+  // The full path, because Windows would look in the working directory first.
+  const taskkill = join(process.env.SystemRoot ?? "C:\\Windows", "System32", "taskkill.exe");
+  // Block until it is done, so that the lock is not released while a descendant still runs.
+  spawnSync(taskkill, ["/F", "/T", "/PID", String(child.pid)], { stdio: "ignore", timeout: UNKILLED_MS });
+  child.kill("SIGKILL");
 }
 
 /**

@@ -1,6 +1,7 @@
 /** `quorate cluster`: runs real members in processes of their own, and watches them until they end. */
 import { type ChildProcess, fork } from "node:child_process";
 import { existsSync, readdirSync, rmSync } from "node:fs";
+import { rm, rmdir } from "node:fs/promises";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
@@ -14,6 +15,7 @@ import { LOCK } from "../platform/node/directory-lock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { quoted, typedAnywhere } from "../platform/node/own-command.ts";
 import { freeBlock } from "../platform/node/ports.ts";
+import { isWindows } from "../platform/node/windows.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isSameAddress, parseAddress } from "../transport/address.ts";
 import {
@@ -117,8 +119,15 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
     await new Launcher(cluster, writeRunConfig(cluster), options).run();
   } finally {
     // A refused command leaves no new directory behind.
-    if (isNew && !holdsMember(cluster.dir)) rmSync(cluster.dir, { recursive: true, force: true });
+    const isUnused = isNew && !holdsMember(cluster.dir);
+    if (isUnused && !isWindows) rmSync(cluster.dir, { recursive: true, force: true });
     await lock.close();
+    // Windows cannot delete a lock that is held. So this fails if another command has taken the directory meanwhile.
+    if (isUnused && isWindows) {
+      await rm(join(cluster.dir, LOCK), { recursive: true })
+        .then(() => rmdir(cluster.dir))
+        .catch(() => {});
+    }
   }
 }
 
@@ -480,8 +489,8 @@ class Launcher {
     const ready: ClusterReady = { event: "ready", leader, members };
     this.#announced = true;
     const clients = members.map((member) => member.clientUrl.replace(/^ws:\/\//, ""));
-    const certs = quoted(join(this.#cluster.dir, "certs", "client"));
-    const tls = ` --cacert ${certs}/ca.crt --cert ${certs}/client.crt --key ${certs}/client.key`;
+    const file = (name: string): string => quoted(join(this.#cluster.dir, "certs", "client", name));
+    const tls = ` --cacert ${file("ca.crt")} --cert ${file("client.crt")} --key ${file("client.key")}`;
     if (this.#o.makeCertificates) say(`clients need${tls}`);
     process.stdout.write(
       this.#o.json

@@ -8,6 +8,7 @@ import { isatty } from "node:tty";
 import { StoreError } from "../base/errors.ts";
 import type { Node, NodeOptions } from "../node/node.ts";
 import { quoted } from "../platform/node/own-command.ts";
+import { isWindows } from "../platform/node/windows.ts";
 import { Ended, exitCodeOf, memberReasonOf, typed } from "./exit.ts";
 import type { LogLevel } from "./settings.ts";
 
@@ -106,13 +107,13 @@ function withSteps(error: unknown, { node: { dir = "" }, launched }: MemberRun):
   const { why, command } = error.details;
   if (command === undefined) return memberReasonOf(error) + (error.status === "DATA_LOSS" ? place : "");
   const isDamaged = error.code === "WAL_CORRUPT" || error.code === "STATE_CORRUPT";
+  // A damaged directory certainly belongs to this member, so tell the user to delete it. An empty one may be the
+  // wrong directory. Without a majority, `command` fails, and the directory may be the last copy of the data. Then
+  // `&&` prevents `rm`. The shells of Windows have no common way to write that.
+  const removal = isWindows ? `\nOnly if that succeeds, delete ${quoted(dir)}.` : ` &&\n  rm -r ${quoted(dir)}`;
   return [
     `[${error.code}] ${why}${isDamaged ? "" : place}:`,
-    // A damaged directory certainly belongs to this member, so tell the user to delete it. An empty one may be the
-    // wrong directory. Without a majority, `command` fails, and the directory may be the last copy of the data. Then
-    // `&&` prevents `rm`.
-    typed(`  ${command}${isDamaged ? " &&" : ""}`),
-    ...(isDamaged ? [`  rm -r ${quoted(dir)}`] : []),
+    typed(`  ${command}`) + (isDamaged ? removal : ""),
     launched ? "Then it starts by itself." : "Then start it again.",
   ].join("\n");
 }

@@ -8,12 +8,15 @@
  * 2. Does the process that `lock/owner` names still have the lock file open? Then do not touch the file.
  * 3. Open `lock/`, which keeps other processes away. Threads that do this at the same moment share one database.
  * 4. Open `lock/threads/`, which keeps these threads apart.
+ *
+ * On Windows, the lock is an open handle that is not shared. Nobody else can open the file, so step 2 is not needed.
  */
 import fs from "node:fs";
 import { readdir, readFile, realpath, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { StoreError } from "../../base/errors.ts";
 import type { DiskLock } from "../disk.ts";
+import { isWindows } from "./windows.ts";
 
 /** A directory in the data directory. */
 export const LOCK = "lock";
@@ -60,6 +63,9 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
   }
   openHere.add(id);
   const isInPlace = (): boolean => {
+    // Windows cannot move or delete a directory with an open lock file. Also, `stat` and `fstat` disagree about the
+    // device there in some releases of Node.js (libuv/libuv#4698).
+    if (isWindows) return true;
     const found = fs.statSync(directory, { bigint: true, throwIfNoEntry: false });
     return found?.ino === ino && found.dev === dev;
   };
@@ -107,7 +113,8 @@ async function openLock(open: OpenLock, path: string, multithreading: boolean): 
       if (StoreError.is(error, "DATA_DIR_IN_USE")) {
         throw inUse(multithreading ? otherProcess("another process") : OWN, error);
       }
-      const isDamaged = StoreError.is(error, "DISK_FAILED") && error.details.reason === "damaged";
+      // Windows reports a missing file in the user's language, so there any failure may be corruption.
+      const isDamaged = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "damaged");
       if (!isDamaged || attempt === ATTEMPTS) throw error;
       // A power cut may have damaged this database. Make it anew, but keep the file that others may have locked.
       for (const name of await readdir(path)) {

@@ -2,7 +2,7 @@
  * LevelDB databases and small files below one directory.
  *
  * While a database is open, LevelDB begins new log files without syncing their directory. Their names survive a power
- * cut only on ext4, xfs and btrfs, where the first fsync of a file also keeps its name (docs/guarantees.md).
+ * cut only where the first fsync of a file also keeps its name: on Linux, on ext4, xfs and btrfs (docs/platforms.md).
  */
 
 import { close, constants, fdatasync, fstat, fsync, ftruncate, open, read, write } from "node:fs";
@@ -27,11 +27,12 @@ import type {
 import { type Logger, silent } from "../log.ts";
 import { keepFromCleaning } from "./cleaned.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
-import { syncPath } from "./files.ts";
+import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { findTableDamage } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { setImmediate } from "./real-time.ts";
+import { isWindows, retryWhileInUse } from "./windows.ts";
 
 /** Loads LevelDB only when it is needed: no bundle can include its native code, and clients do not use it. */
 async function loadLevel(): Promise<typeof level> {
@@ -103,7 +104,14 @@ export function isTrustedFileSystem(type: number): boolean {
 /** LevelDB returns Buffers, whose `slice` would share the memory. */
 const plain = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
-/** `details.reason` of a new `DISK_FAILED` is "damaged" or "failed". */
+const ACCESS_ADVICE = isWindows
+  ? "Check that the member's user may modify the data directory, and that no other application has its files open"
+  : "Root can give the data directory to the member's user, with `chown -R`";
+
+/**
+ * `details.reason` of a new `DISK_FAILED` is "damaged" or "failed". LevelDB passes on only the system's text, and
+ * Windows translates it. An error in another language than English counts as "failed".
+ */
 function diskError(error: unknown, what: string, path: string): StoreError {
   if (StoreError.is(error)) return error;
   let text = "";
@@ -129,7 +137,7 @@ function diskError(error: unknown, what: string, path: string): StoreError {
       details: { path, reason: "failed" },
     });
   }
-  if (/ENOSPC|EDQUOT|No space left|quota exceeded/i.test(text)) {
+  if (/ENOSPC|EDQUOT|No space left|quota exceeded|not enough space on the disk/i.test(text)) {
     return new StoreError("DISK_FULL", {
       cause: error,
       outcome: "unknown",
@@ -137,10 +145,9 @@ function diskError(error: unknown, what: string, path: string): StoreError {
       details: { path },
     });
   }
-  const isForbidden = /EACCES|EPERM|Permission denied/i.test(text);
-  const advice = isForbidden ? ". Root can give the data directory to the member's user, with `chown -R`" : "";
+  const advice = /EACCES|EPERM|Permission denied|Access is denied/i.test(text) ? `. ${ACCESS_ADVICE}` : "";
   // A missing file is damage too: LevelDB's manifest names it.
-  if (/Corruption|No such file|does not exist|ENOENT/.test(text)) damaged = true;
+  if (/Corruption|No such file|does not exist|ENOENT|cannot find the (file|path)/.test(text)) damaged = true;
   return new StoreError("DISK_FAILED", {
     cause: error,
     outcome: "unknown",
@@ -178,6 +185,12 @@ const OWN_FILE = 0o600;
 const OTHERS = 0o077;
 const FILES_AT_ONCE = 8;
 
+/** Windows controls access with lists, not with modes. Node.js reports every file there as open to all users. */
+const isOpenToOthers = (mode: number): boolean => !isWindows && (mode & OTHERS) !== 0;
+
+const removeTree = (path: string): Promise<void> => retryWhileInUse(() => rm(path, { recursive: true, force: true }));
+const move = (from: string, to: string): Promise<void> => retryWhileInUse(() => rename(from, to));
+
 /**
  * Returns the bytes in a database's directory. Also closes its files to other users, because LevelDB does not set their
  * modes.
@@ -190,7 +203,7 @@ async function measure(directory: string): Promise<number> {
     // A directory in it is a database of its own.
     if (!found?.isFile()) return 0;
     // A file of another user stays as it is.
-    if ((found.mode & OTHERS) !== 0) await chmod(path, OWN_FILE).catch(() => {});
+    if (isOpenToOthers(found.mode)) await chmod(path, OWN_FILE).catch(() => {});
     return found.size;
   };
   const names = await readdir(directory).catch(() => []);
@@ -562,8 +575,8 @@ export class NodeDisk implements Disk {
         await keepPrivate(directory);
         // The data directory itself may be shared on purpose.
         if (path.includes("/")) await chmod(dirname(directory), OWN_DIRECTORY).catch(() => {});
-        await syncPath(directory);
-        await syncPath(dirname(directory));
+        await syncDirectory(directory);
+        await syncDirectory(dirname(directory));
       } catch (error) {
         await store.close();
         throw error;
@@ -627,7 +640,7 @@ export class NodeDisk implements Disk {
             else fsync(fd, (failed) => (failed ? reject(failed) : resolve()));
           });
         });
-        await syncPath(dirname(full));
+        await syncDirectory(dirname(full));
       } catch (error) {
         close(fd, () => {});
         throw error;
@@ -658,16 +671,16 @@ export class NodeDisk implements Disk {
     return explained("removing", path, async () => {
       const full = this.#at(path);
       if (!(await exists(full))) return;
-      await rm(full, { recursive: true, force: true });
-      await syncPath(dirname(full));
+      await removeTree(full);
+      await syncDirectory(dirname(full));
     });
   }
 
   rename(from: string, to: string): Promise<void> {
     return explained("renaming", from, async () => {
-      await rename(this.#at(from), this.#at(to));
-      await syncPath(dirname(this.#at(to)));
-      if (dirname(from) !== dirname(to)) await syncPath(dirname(this.#at(from)));
+      await move(this.#at(from), this.#at(to));
+      await syncDirectory(dirname(this.#at(to)));
+      if (dirname(from) !== dirname(to)) await syncDirectory(dirname(this.#at(from)));
     });
   }
 
@@ -692,9 +705,17 @@ export class NodeDisk implements Disk {
     if (this.#rootKnown) return;
     this.#rootKnown = true;
     const mode = (await stat(this.#root).catch(() => undefined))?.mode ?? 0;
-    if ((mode & OTHERS) !== 0) {
+    if (isOpenToOthers(mode)) {
       // Only warn, like etcd: the directory may be shared on purpose.
       this.#log.warn({ path: this.#root }, "other users can look into the data directory: chmod 700 closes it");
+    }
+    // Node.js cannot tell the file system on Windows.
+    if (isWindows) return;
+    if (process.platform === "darwin") {
+      const risk =
+        "on macOS, fsync does not flush the drive's cache: after a power cut acknowledged writes may be missing (docs/platforms.md)";
+      this.#log.warn({ path: this.#root }, risk);
+      return;
     }
     if (isInContainer(this.#root, await readFile("/proc/self/mountinfo", "utf8").catch(() => ""))) {
       const advice = "the data is deleted with this container: put the data directory on a volume that has a name";
@@ -705,7 +726,7 @@ export class NodeDisk implements Disk {
     if (found === undefined || isTrustedFileSystem(found.type)) return;
     this.#log.warn(
       { path: this.#root, type: `0x${found.type.toString(16)}` },
-      "the data directory is not on ext4, xfs or btrfs: after a power cut acknowledged writes may be missing (docs/guarantees.md)",
+      "the data directory is not on ext4, xfs or btrfs: after a power cut acknowledged writes may be missing (docs/platforms.md)",
     );
   }
 
@@ -715,16 +736,16 @@ export class NodeDisk implements Disk {
     }
     await this.#makeDirectories(dirname(directory));
     const building = `${directory}.new`;
-    await rm(building, { recursive: true, force: true });
+    await removeTree(building);
     await mkdir(building, OWN_DIRECTORY);
     const store = await openStore(building, { createIfMissing: true });
     await store.close();
     // LevelDB does not sync all of these files, nor the directory.
     await measure(building);
-    for (const name of await readdir(building)) await syncPath(join(building, name));
-    await syncPath(building);
-    await rename(building, directory);
-    await syncPath(dirname(directory));
+    for (const name of await readdir(building)) await syncFile(join(building, name));
+    await syncDirectory(building);
+    await move(building, directory);
+    await syncDirectory(dirname(directory));
   }
 
   /** Creates the missing directories from the top, and syncs the parent of each. */
@@ -737,7 +758,7 @@ export class NodeDisk implements Disk {
     await mkdir(full, OWN_DIRECTORY).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== "EEXIST") throw error;
     });
-    await syncPath(parent);
+    await syncDirectory(parent);
   }
 }
 

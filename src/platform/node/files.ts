@@ -5,6 +5,7 @@ import { open, rename, rm, stat } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { promisify } from "node:util";
 import { isError, StoreError } from "../../base/errors.ts";
+import { isWindows, retryWhileInUse } from "./windows.ts";
 
 const READ_BYTES = 256 << 10;
 /** Only the owner may read the file, because a snapshot has every key. */
@@ -16,9 +17,31 @@ const OWNERS = 0o600;
  */
 const sync: (descriptor: number) => Promise<void> = promisify(fsync);
 
-/** Syncs a file or a directory. */
-export async function syncPath(path: string): Promise<void> {
-  const file = await open(path, "r");
+/** How a file system on Windows says that it cannot sync a directory, or that this user may not. */
+const NO_DIRECTORY_SYNC: ReadonlySet<string | undefined> = new Set([
+  "EISDIR",
+  "EPERM",
+  "EACCES",
+  "EBUSY",
+  "EINVAL",
+  "ENOTSUP",
+]);
+
+/**
+ * Makes the names in a directory durable. Windows does not document this for directories, and not every file system
+ * there supports it. So on Windows, only a failure of the disk is an error.
+ */
+export async function syncDirectory(path: string): Promise<void> {
+  try {
+    await syncFile(path);
+  } catch (error) {
+    if (!isWindows || !NO_DIRECTORY_SYNC.has((error as NodeJS.ErrnoException).code)) throw error;
+  }
+}
+
+export async function syncFile(path: string): Promise<void> {
+  // Windows syncs only a handle that may write. Other systems open a directory only for reading.
+  const file = await open(path, isWindows ? "r+" : "r");
   try {
     await sync(file.fd);
   } finally {
@@ -79,12 +102,12 @@ export async function writeFileWhole(
       await file.close();
     }
     await check(part);
-    await rename(part, path);
+    await retryWhileInUse(() => rename(part, path));
   } catch (error) {
     await rm(part, { force: true }).catch(() => {});
     throw named(error, "writing", path);
   }
-  await syncPath(dirname(resolve(path)));
+  await syncDirectory(dirname(resolve(path)));
 }
 
 function named(error: unknown, what: string, path: string): unknown {

@@ -4,6 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { delimiter, dirname, join, resolve } from "node:path";
+import { isWindows } from "./windows.ts";
 
 export interface OwnCommand {
   /** What to type instead of `quorate`. */
@@ -27,13 +28,19 @@ export function ownCommand(): OwnCommand {
 /** The whole command for any folder: `command` begins with `quorate`. */
 export function typedAnywhere(command: string): string {
   const { word, folder } = ownCommand();
-  const there = folder === undefined ? "" : `cd ${quoted(folder)} && `;
-  if (command === "quorate cluster" && folder !== undefined && isClone(folder)) return `${there}npm start`;
-  return `${there}${command.replace(/^quorate\b/, word)}`;
+  if (folder === undefined) return command;
+  const isStart = command === "quorate cluster" && isClone(folder);
+  const typed = isStart ? "npm start" : command.replace(/^quorate\b/, word);
+  if (!isWindows) return `cd ${quoted(folder)} && ${typed}`;
+  // Windows PowerShell has no `&&`, and `cd` in cmd.exe stays on its drive. So the command itself names the folder.
+  return typed
+    .replace(/^node quorate\b/, () => `node ${quoted(join(folder, "quorate"))}`)
+    .replace(/^(npm|npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(folder)}`);
 }
 
-/** Quotes a word for a shell. */
+/** Quotes a word for a shell. On Windows, only double quotes work in cmd.exe, PowerShell and Git Bash alike. */
 export function quoted(path: string): string {
+  if (isWindows) return /^[\w./:-]+$/.test(path) ? path : `"${path}"`;
   return /^[\w./:@%+=,-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }
 
@@ -41,7 +48,7 @@ function projectFolder(): string | undefined {
   const { npm_command: isNpm, PATH = "" } = process.env;
   // npm has started this process, so `npx` finds the command from here too.
   if (isNpm !== undefined) return process.cwd();
-  const name = process.platform === "win32" ? "quorate.cmd" : "quorate";
+  const name = isWindows ? "quorate.cmd" : "quorate";
   const folders = PATH.split(delimiter).filter((dir) => !dir.includes("node_modules"));
   if (folders.some((dir) => existsSync(join(dir, name)))) return undefined;
   // The program is a file of the project, or of a package in its `node_modules`.

@@ -1,0 +1,35 @@
+# Checks each pull request on Linux, macOS and Windows. The long suites run in `.ci/run`. See docs/platforms.md.
+name: test
+on:
+  pull_request:
+  push:
+    branches: [main]
+permissions:
+  contents: read
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest, windows-latest]
+        node: [20, 24]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm ci
+      - run: npm run test:smoke
+      - if: runner.os == 'Linux'
+        run: npm test
+      # The other suites use /proc, signals or tools of Linux.
+      - if: runner.os != 'Linux'
+        run: npx vitest run test/conformance test/kv test/machine test/raft
