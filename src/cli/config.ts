@@ -123,6 +123,7 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
     ),
     logLevel: word(LOG_LEVELS, 'Default: "warn".'),
     ui: word(PAGE_MODES, 'What the web page at /ui/ may do. Default: "edit" on loopback addresses, else "read".'),
+    etcdApi: yesOrNo("Whether members serve etcd's gRPC and JSON API. Default: true."),
     autoCompactionMode: word(
       AUTO_COMPACTION_MODES,
       'Whether old revisions are forgotten by time or by number. Default: "periodic".',
@@ -161,10 +162,11 @@ export interface ResolvedCluster {
   readonly options: Pick<ClusterSettings, MemberSetting>;
 }
 
-type MemberSetting = keyof typeof NUMBERS | "ui" | "autoCompactionMode" | "autoCompactionRetention";
+type MemberSetting = keyof typeof NUMBERS | "ui" | "etcdApi" | "autoCompactionMode" | "autoCompactionRetention";
 const MEMBER_SETTINGS = [
   ...Object.keys(NUMBERS),
   "ui",
+  "etcdApi",
   "autoCompactionMode",
   "autoCompactionRetention",
 ] as MemberSetting[];

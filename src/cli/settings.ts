@@ -21,6 +21,7 @@ export const NUMBERS = {
   flushIntervalMs: "milliseconds between two flushes of the state to disk (1000)",
   trailingEntries: "writes that the log keeps for slow members (5000)",
   maxWatchers: "most watchers on one member; further ones get TOO_MANY_REQUESTS (262144)",
+  maxClientMemoryBytes: "memory in bytes for all client connections together (1073741824)",
   authTokenTtlMs: "milliseconds for which a user's login is valid (until the password changes)",
   watchProgressIntervalMs: "milliseconds between two progress notifications of a watch without events (600000)",
   quotaBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
@@ -51,6 +52,7 @@ export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NU
   readonly insecure?: boolean | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
   readonly logLevel?: LogLevel | undefined;
+  readonly etcdApi?: boolean | undefined;
   readonly ui?: PageMode | undefined;
   readonly autoCompactionMode?: AutoCompactionMode | undefined;
   readonly autoCompactionRetention?: string | number | undefined;
@@ -86,6 +88,7 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
     )
     .setting("allowed-origins", "<list>", "web origins whose pages may connect (none)", commaList)
     .choice("ui", "<mode>", "what the web page at /ui/ may do (edit on loopback, else read)", PAGE_MODES)
+    .switch("etcd-api", "serve etcd's gRPC and JSON API; --etcd-api=false turns it off (true)")
     .choice("log-level", "<level>", "debug, info, warn, error or silent (warn)", LOG_LEVELS);
   for (const [name, what] of Object.entries(TLS_FILES)) command.setting(kebab(name), "<file>", what);
   for (const [name, what] of Object.entries(TLS_FLAGS)) command.switch(kebab(name), what);

@@ -19,9 +19,9 @@ export function frontOf(length: number): Uint8Array {
   return front;
 }
 
-/** How many bytes of incomplete messages all calls hold together. */
-export interface HeldBytes {
-  bytes: number;
+/** Pays for the bytes of incomplete messages. A negative number releases them. */
+export interface BufferAccount {
+  buffer(bytes: number): void;
 }
 
 /** The memory that a part takes besides its own bytes (measured). */
@@ -31,31 +31,36 @@ const PARTS_MIN = 1_024;
 
 /** The bytes of an incomplete message, which arrive in parts of any size. */
 export class PartialMessage {
-  readonly #all: HeldBytes;
+  readonly #account: BufferAccount | undefined;
   #parts: Uint8Array[] = [];
   length: number = 0;
 
-  constructor(all: HeldBytes) {
-    this.#all = all;
+  constructor(account?: BufferAccount) {
+    this.#account = account;
   }
 
   /** Keeps a copy. Joins the earlier parts if their overhead takes more memory than their bytes. */
   push(part: Uint8Array): void {
     const { length } = this.#parts;
     if (length > PARTS_MIN && length * PART_OVERHEAD > this.length) this.join();
-    this.#parts.push(copyBytes(part));
+    // Not `copyBytes`: each part could keep a whole slab in memory.
+    this.#parts.push(new Uint8Array(part));
     this.length += part.length;
-    this.#all.bytes += part.length;
+    this.#account?.buffer(part.length + PART_OVERHEAD);
   }
 
   /** All bytes so far, in one array. */
   join(): Uint8Array {
-    if (this.#parts.length !== 1) this.#parts = [concatBytes(this.#parts)];
+    if (this.#parts.length !== 1) {
+      this.#account?.buffer((1 - this.#parts.length) * PART_OVERHEAD);
+      this.#parts = [concatBytes(this.#parts)];
+    }
     return this.#parts[0]!;
   }
 
   drop(): void {
-    this.#all.bytes -= this.length;
+    if (this.#parts.length === 0) return;
+    this.#account?.buffer(-this.length - this.#parts.length * PART_OVERHEAD);
     this.#parts = [];
     this.length = 0;
   }
@@ -75,10 +80,13 @@ export class MessageDeframer {
   readonly #most: number;
   readonly #incoming: PartialMessage;
 
-  /** `most`: the limit for one message, in bytes. */
-  constructor(most: number, all: HeldBytes = { bytes: 0 }) {
+  readonly #checkLength: ((length: number) => void) | undefined;
+
+  /** `most`: the limit for one message, in bytes. `checkLength` may throw to reject a message before it has arrived. */
+  constructor(most: number, account?: BufferAccount, checkLength?: (length: number) => void) {
     this.#most = most;
-    this.#incoming = new PartialMessage(all);
+    this.#incoming = new PartialMessage(account);
+    this.#checkLength = checkLength;
   }
 
   /** How many bytes of an incomplete message have arrived. */
@@ -117,6 +125,7 @@ export class MessageDeframer {
       const text = `grpc: received message larger than max (${length} vs. ${this.#most})`;
       throw new GrpcError(GRPC.RESOURCE_EXHAUSTED, text);
     }
+    this.#checkLength?.(length);
     return FRONT_BYTES + length;
   }
 }

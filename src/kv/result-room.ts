@@ -21,11 +21,15 @@ export class ResultRoom {
   #left: number;
   /** The result was larger than the limit, and is not complete. */
   exceeded: boolean = false;
+  /** The memory of the result so far, and of what a sort keeps. */
+  heldBytes: number = 0;
+  readonly #limit: number;
 
   /** `bytes` is the limit, or 0 if no caller waits for the result. */
   constructor(bytes: number, isPacked: boolean = false) {
     this.isPacked = isPacked;
     this.#left = bytes;
+    this.#limit = bytes;
   }
 
   /** If this is false, the operations run but return nothing. */
@@ -39,7 +43,16 @@ export class ResultRoom {
    */
   take(bytes: number): boolean {
     this.#left -= this.isPacked ? bytes : bytes + OVERHEAD;
+    this.heldBytes += bytes + OVERHEAD;
     if (this.#left > 0) return true;
+    this.exceeded = true;
+    return false;
+  }
+
+  /** Whether a sort may keep so many bytes of keys and values. If not, the result counts as too large. */
+  maySort(bytes: number): boolean {
+    if (bytes <= this.#limit) return true;
+    this.#left = 0;
     this.exceeded = true;
     return false;
   }

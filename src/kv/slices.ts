@@ -23,21 +23,26 @@ const RUN = 256;
 
 /**
  * A stable merge sort in slices: sorting a million results at once would block the event loop. `items` may not be used
- * afterwards.
+ * afterwards. If a comparison can take long, `compare` takes its steps from the budget, and `run` is 1.
  */
-export function* sortInSlices<T>(items: T[], compare: (a: T, b: T) => number, budget: Budget): Slices<T[]> {
-  if (items.length <= RUN) {
+export function* sortInSlices<T>(
+  items: T[],
+  compare: (a: T, b: T) => number,
+  budget: Budget,
+  run: number = RUN,
+): Slices<T[]> {
+  if (items.length <= run) {
     budget.left -= items.length;
     return items.sort(compare);
   }
   let from: T[] = [];
-  for (let at = 0; at < items.length; at += RUN) {
-    for (const item of items.slice(at, at + RUN).sort(compare)) from.push(item);
-    budget.left -= RUN;
+  for (let at = 0; at < items.length; at += run) {
+    for (const item of items.slice(at, at + run).sort(compare)) from.push(item);
+    budget.left -= run;
     if (budget.left <= 0) yield;
   }
   let to: T[] = new Array(items.length);
-  for (let width = RUN; width < from.length; width *= 2) {
+  for (let width = run; width < from.length; width *= 2) {
     for (let start = 0; start < from.length; start += 2 * width) {
       const middle = Math.min(start + width, from.length);
       const end = Math.min(start + 2 * width, from.length);

@@ -66,6 +66,9 @@ interface RankedRecord {
 /** The memory for `dropped`: enough for about 65,000 deleted keys of 30 bytes. */
 const DROPPED_BYTES = 8 << 20;
 
+/** The memory of a `RankedRecord`, or of a key-value besides its bytes. */
+const RANKED_BYTES = 128;
+
 /** Keys read from the index at a time. */
 const PAGE = 256;
 
@@ -371,6 +374,7 @@ export class Store {
         return true;
       }
       const kv = target === "value" ? undefined : this.#named(key, record, request);
+      room.heldBytes += RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
       found.push({ rank: rank(key, record), main, sub, kv });
       return true;
     });
@@ -378,12 +382,7 @@ export class Store {
     if (packed !== undefined) return new PackedRange(current, packed, more, count);
     const sign = order === "descend" ? -1 : 1;
     if (target === "value") {
-      for (const one of found) {
-        one.kv = this.records.read(one.main, one.sub);
-        budget.left -= 1;
-        if (budget.left <= 0) yield;
-      }
-      found = yield* sortInSlices(found, (a, b) => sign * compareBytes(a.kv!.value, b.kv!.value), budget);
+      found = yield* this.#sortByValue(found, sign, limit, budget, room);
     } else if (target === "key") {
       if (order === "descend") found.reverse();
     } else found = yield* sortInSlices(found, (a, b) => sign * (a.rank - b.rank), budget);
@@ -396,6 +395,45 @@ export class Store {
       if (budget.left <= 0) yield;
     }
     return { kind: "range", revision: current, kvs, more, count };
+  }
+
+  /**
+   * Returns the first `limit` records in the order of their values, or none if that needs more memory than `room`
+   * allows. Drops the other values on the way, so that a small limit needs little memory.
+   */
+  *#sortByValue(
+    found: readonly RankedRecord[],
+    sign: number,
+    limit: number,
+    budget: Budget,
+    room: ResultRoom,
+  ): Slices<RankedRecord[]> {
+    const compare = (a: RankedRecord, b: RankedRecord): number => {
+      budget.left -= Math.min(a.kv!.value.length, b.kv!.value.length) >>> 12;
+      return sign * compareBytes(a.kv!.value, b.kv!.value);
+    };
+    let kept: RankedRecord[] = [];
+    let bytes = 0;
+    for (const one of found) {
+      const kv = this.records.read(one.main, one.sub);
+      kept.push({ ...one, kv });
+      bytes += sizeOf(kv);
+      room.heldBytes += sizeOf(kv);
+      budget.left -= stepsFor(kv.value.length);
+      if (kept.length >= 2 * limit) {
+        kept = yield* sortInSlices(kept, compare, budget, 1);
+        for (const dropped of kept.splice(limit)) {
+          bytes -= sizeOf(dropped.kv!);
+          room.heldBytes -= sizeOf(dropped.kv!);
+        }
+      }
+      if (!room.maySort(bytes)) return [];
+      if (budget.left <= 0) yield;
+    }
+    kept = yield* sortInSlices(kept, compare, budget, 1);
+    // The caller counts the values again, as part of the result.
+    room.heldBytes -= bytes;
+    return kept;
   }
 
   /**

@@ -125,6 +125,10 @@ export interface Applied {
 export interface SlicedRead<R> {
   /** Does about `budget` steps. Returns `undefined` if the read is not finished: call again. */
   step(budget: number): R | undefined;
+  /** The steps that the last call of `step` took. */
+  readonly usedSteps: number;
+  /** The memory of the partial result. */
+  readonly heldBytes: number;
   close(): void;
 }
 export type RangeRead = SlicedRead<RangeResult>;
@@ -529,7 +533,8 @@ export class Machine {
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    return read(store.pin(at), (budget) => whole(true, (room) => store.range(request, at, current, budget, room)));
+    const room = new ResultRoom(ANSWER_BYTES_MAX, true);
+    return read(store.pin(at), (budget) => whole(room, store.range(request, at, current, budget, room)), room);
   }
 
   /**
@@ -552,9 +557,10 @@ export class Machine {
     this.#counts.txns += 1;
     const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
     const { leaseExists } = this.#context;
-    return read(store.pin(lowest), (budget) =>
-      whole(false, (room) => runTxn(store, request, { kind: "read", at }, leaseExists, budget, room)),
-    );
+    const room = new ResultRoom(ANSWER_BYTES_MAX);
+    const start = (budget: Budget): Slices<TxnResult> =>
+      runTxn(store, request, { kind: "read", at }, leaseExists, budget, room);
+    return read(store.pin(lowest), (budget) => whole(room, start(budget)), room);
   }
 
   /**
@@ -564,7 +570,10 @@ export class Machine {
     const store = this.store;
     const at = hashRevision(store, revision);
     const cursor: HashCursor = { next: undefined };
-    return { ...read(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)), cursor };
+    return Object.assign(
+      read(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)),
+      { cursor },
+    );
   }
 
   #begin(id: ClusterId, founders: readonly Member[]): void {
@@ -675,16 +684,15 @@ function lowestRevision(txn: TxnRequest, current: number): number {
 }
 
 /** Throws `RESPONSE_TOO_LARGE` instead of an answer that would break the caller's connection, or fill the memory. */
-function* whole<R>(isPacked: boolean, start: (room: ResultRoom) => Slices<R>): Slices<R> {
-  const room = new ResultRoom(ANSWER_BYTES_MAX, isPacked);
-  const result = yield* start(room);
+function* whole<R>(room: ResultRoom, slices: Slices<R>): Slices<R> {
+  const result = yield* slices;
   if (!room.exceeded) return result;
   throw new StoreError("RESPONSE_TOO_LARGE", {
     message: `quorate: the answer is larger than ${ANSWER_BYTES_MAX >>> 20} MiB, the most that a member sends`,
   });
 }
 
-function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>): SlicedRead<R> {
+function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>, room?: ResultRoom): SlicedRead<R> {
   const budget: Budget = { left: 0 };
   const slices = start(budget);
   let open = true;
@@ -693,11 +701,15 @@ function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>): Slice
     open = false;
     unpin();
   };
-  return {
-    step(steps) {
+  const sliced = {
+    usedSteps: 0,
+    heldBytes: 0,
+    step(steps: number): R | undefined {
       if (!open) fail("machine-read", "the read is closed");
       try {
         const result = runSlice(slices, budget, steps);
+        sliced.usedSteps = Math.max(1, steps - budget.left);
+        sliced.heldBytes = room?.heldBytes ?? 0;
         if (result !== undefined) close();
         return result;
       } catch (error) {
@@ -707,4 +719,5 @@ function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>): Slice
     },
     close,
   };
+  return sliced;
 }

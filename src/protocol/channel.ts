@@ -33,6 +33,8 @@ export interface CallOptions {
    * of the event loop.
    */
   readonly encoded?: Uint8Array | undefined;
+  /** The caller's "host:port", if the request came over a socket. */
+  readonly remote?: string | undefined;
 }
 
 export interface WatchStreamOptions {

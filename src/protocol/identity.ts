@@ -1,4 +1,5 @@
 /** The listener sets the identity of a caller, so a request cannot pretend to come from somebody else. */
+import { StoreError } from "../base/errors.ts";
 
 /** A caller without a login. */
 export const NOBODY = 0;
@@ -40,4 +41,16 @@ export const TOKEN_OVER = "etcdserver: invalid auth token";
 /** Whether the client must log in again. `text` comes from an error, or says why a watch ended. */
 export function isLoginOver(text: string): boolean {
   return text.endsWith(NO_LOGIN) || text.endsWith(TOKEN_OVER);
+}
+
+/**
+ * The largest request of an unauthenticated caller. That is enough for a login. A larger one is rejected before it is
+ * decoded.
+ */
+export const UNAUTHENTICATED_REQUEST_BYTES = 8_192;
+
+/** The error for a caller without a valid login. */
+export function unauthenticated(identity: Identity): StoreError {
+  const hasToken = typeof identity === "object" && "token" in identity;
+  return new StoreError("UNAUTHENTICATED", { message: hasToken ? TOKEN_OVER : NO_LOGIN });
 }

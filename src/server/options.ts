@@ -1,6 +1,7 @@
-import { aboveZero, type Fields, integer, oneOf, positive, recordOf, shape, text } from "../base/shapes.ts";
+import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape, text } from "../base/shapes.ts";
 import type { PageMode } from "../protocol/kinds.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
+import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 import type { AutoCompactionMode } from "./keepers/compactor.ts";
 
 export interface ServerOptions extends ReplicaOptions {
@@ -20,6 +21,17 @@ export interface ServerOptions extends ReplicaOptions {
    * rights there as elsewhere, or less.
    */
   readonly ui?: PageMode | undefined;
+  /**
+   * Whether the member serves etcd's API: gRPC, and JSON under `/v3/`. With false it speaks no HTTP/2 at all. quorate's
+   * own clients, the web page, `/metrics` and the health checks still work. Default true.
+   */
+  readonly etcdApi?: boolean | undefined;
+  /**
+   * The memory in bytes for all client connections together: their requests, responses and watches. From three quarters
+   * on, requests are rejected with `TOO_MANY_REQUESTS`. Above the limit, the connection that holds most is closed.
+   * Default 1 GiB.
+   */
+  readonly maxClientMemoryBytes?: number | undefined;
   /**
    * The most compares of a transaction, and the most operations in each branch. With its nested transactions, it may
    * have eight times as many in total. More are rejected with `TOO_MANY_OPS`. Default 128.
@@ -79,6 +91,8 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   listenClientUrl: text,
   advertiseClientUrl: text,
   ui: oneOf<PageMode>({ off: true, status: true, read: true, edit: true }),
+  etcdApi: flag,
+  maxClientMemoryBytes: positive,
   maxTxnOps: positive,
   maxTxnKeys: positive,
   requestTimeoutMs: aboveZero,
@@ -95,6 +109,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
 };
 
 const OWN_DEFAULTS = {
+  maxClientMemoryBytes: CLIENT_MEMORY_BYTES as number,
   maxTxnOps: 128,
   maxTxnKeys: 100_000,
   leaseCheckpointIntervalMs: 300_000,

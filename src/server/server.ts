@@ -2,6 +2,7 @@
  * A complete member: a replica of the log, and the parts that use it. Clock, disk and network come from `ReplicaWorld`,
  * so the same code runs in the simulator.
  */
+
 import type { Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
@@ -27,6 +28,7 @@ import type { OwnedWorld } from "../replica/opening.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import type { Part } from "../replica/parts.ts";
 import { Replica } from "../replica/replica.ts";
+import { MemoryBudget } from "../transport/memory-budget.ts";
 import { type CheckedOptions, checkedOptions } from "./checked-options.ts";
 import { ClientSessionKeeper } from "./keepers/client-sessions.ts";
 import { AutoCompactor, parseRetention } from "./keepers/compactor.ts";
@@ -128,6 +130,7 @@ export class Server implements Service {
       ...options,
       replica,
       logins: this.#logins,
+      budget: new MemoryBudget(options.maxClientMemoryBytes, () => replica.machine.users.isOn),
       requestTimeoutMs,
       maxMessageBytes: options.maxRequestBytes + MESSAGE_ROOM,
     };
@@ -175,7 +178,7 @@ export class Server implements Service {
       this.#publisher,
     ];
 
-    this.#answers = new Answers(replica, clock);
+    this.#answers = new Answers(replica, clock, on.budget);
     const served = { ...on, metrics, answers: this.#answers, leases, snapshots };
     this.#members = new MemberService(served);
     const gate = new AccessGate(replica, this.#logins, (request) => checkForm(request, options.maxTxnOps));
@@ -331,6 +334,10 @@ export class Server implements Service {
 
   alarms(): readonly Alarm[] {
     return this.#replica.machine.alarms.list;
+  }
+
+  isAuthenticated(identity: Identity): boolean {
+    return this.#logins.isAuthenticated(identity);
   }
 
   userName(identity: Identity): string | undefined {

@@ -55,6 +55,8 @@ export interface Service {
   /** The members of the cluster, as this member knows them. */
   members(): readonly Member[];
   alarms(): readonly Alarm[];
+  /** Whether the caller has a valid login. True for every caller while authentication is disabled. */
+  isAuthenticated(identity: Identity): boolean;
   /** For the log. Undefined for a caller without a user. */
   userName(identity: Identity): string | undefined;
   /** Frees the disk space of compacted revisions now. The member also does it by itself, a little later. */

@@ -2,6 +2,7 @@
  * One HTTP request and its answer, over any version of HTTP. Both directions have flow control, so a slow reader costs
  * little memory.
  */
+import type { MemoryAccount } from "./memory-budget.ts";
 
 /** Lower-case names. Several values of one name are joined by ", ". */
 export type Headers = Readonly<Record<string, string>>;
@@ -29,6 +30,8 @@ export interface HttpRequest {
  */
 export interface HttpExchange {
   readonly request: HttpRequest;
+  /** The memory of the connection. The exchange charges its own buffers, and the handler charges what it keeps. */
+  readonly account: MemoryAccount;
   /** `bytes` are valid only during this callback. Call `consumed` for them, so that the caller may send more. */
   onData: (bytes: Uint8Array) => void;
   /** The request has arrived completely. The answer may still be under way. */

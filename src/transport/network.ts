@@ -4,6 +4,7 @@
  */
 
 import type { HttpExchange } from "./exchange.ts";
+import type { MemoryAccount, MemoryBudget } from "./memory-budget.ts";
 
 /**
  * If more bytes than this wait in a connection, the next `send` ends it. Senders have much lower limits of their own.
@@ -17,6 +18,8 @@ export interface Connection {
   readonly remote: string;
   /** The common name in the caller's certificate, if a trusted authority has signed it. */
   readonly certificateName?: string | undefined;
+  /** The memory of an accepted connection, which charges its own buffers. Absent in the simulator. */
+  readonly account?: MemoryAccount | undefined;
   /** Bytes that the operating system has not taken yet. */
   readonly bufferedBytes: number;
   /** How many bytes have arrived so far, including those of unfinished frames. Absent if frames always arrive whole. */
@@ -85,10 +88,16 @@ export interface ListenOptions {
    */
   readonly sparesDescriptors?: number;
   /**
-   * The most sockets for which `Connection.trust()` was not called and no request is under way. If there are more, the
-   * oldest is closed. Default: no limit.
+   * The most sockets for which `Connection.trust()` was not called and no request is under way. If there are more, one
+   * is closed: see `AddressQueue`. Default: no limit.
    */
   readonly maxStrangers?: number;
+  /** The memory for all connections. It also says which of them are unauthenticated. Default: no limit. */
+  readonly budget?: MemoryBudget | undefined;
+  /** The most unauthenticated connections. If there are more, one is closed: see `AddressQueue`. Default 1,024. */
+  readonly maxUnauthenticated?: number | undefined;
+  /** With false, no byte reaches the HTTP/2 code: such a connection is closed. Default true. */
+  readonly http2?: boolean | undefined;
   /** Requests with any other `Origin` header are refused. */
   readonly allowedOrigins: readonly string[];
   /** Whether a `Host` header names this member. Requests for other hosts are refused. Default: every header does. */

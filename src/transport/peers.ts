@@ -217,6 +217,7 @@ export class PeerMesh {
       maxStrangers: HALF_OPEN_MAX,
       allowedOrigins,
       isForPeers: true,
+      http2: false,
       onConnection: (connection) => this.#accept(connection),
     });
     if (this.#closed !== undefined) {

@@ -10,6 +10,7 @@ import {
   type WatchStreamOptions,
 } from "../protocol/channel.ts";
 import type { WatchResponse } from "../protocol/watch.ts";
+import { type MemoryAccount, unlimitedAccount } from "./memory-budget.ts";
 
 type ServedRequest = Parameters<ServedWatch["request"]>[0];
 
@@ -17,8 +18,15 @@ type ServedRequest = Parameters<ServedWatch["request"]>[0];
 const WAITING_MAX = 1_024;
 /** The most watchers of one stream. */
 const WATCHERS_MAX = 16_384;
+/** The memory of a stream, and of a watcher besides its keys. */
+const STREAM_BYTES = 1_536;
+const WATCHER_BYTES = 512;
+/** The memory of a request that waits. */
+const WAITING_BYTES = 64;
 
 export interface WatchFlowHost {
+  /** Pays for the stream and its watchers. Default: no limit. */
+  readonly account?: MemoryAccount | undefined;
   open(outlet: WatchOutlet): ServedWatch;
   /** Sends the message, and returns how many bytes of the window it has used. */
   deliver(response: WatchResponse): number;
@@ -35,13 +43,20 @@ export class WatchFlow {
   readonly #served: ServedWatch;
   #left: number;
   #waiting: ServedRequest[] = [];
-  #watchers = 0;
   #ended = false;
+  readonly #account: MemoryAccount;
+  #chargedBytes = 0;
+  /** The costs of creations that have no response yet, in their order. */
+  readonly #creating: number[] = [];
+  /** The costs of the watchers, by their ids. */
+  readonly #costs = new Map<number, number>();
 
   constructor(host: WatchFlowHost, { windowBytes = WATCH_WINDOW_BYTES }: WatchStreamOptions) {
     this.#host = host;
     this.#windowBytes = windowBytes;
     this.#left = windowBytes;
+    this.#account = host.account ?? unlimitedAccount();
+    this.#charge(STREAM_BYTES);
     const flow = this;
     this.#served = host.open({
       get writable() {
@@ -49,19 +64,46 @@ export class WatchFlow {
       },
       send: (response) => {
         if (this.#ended) return;
-        if (response.created && !response.canceled) this.#watchers += 1;
-        else if (response.canceled && !response.created && response.compactRevision === 0) this.#watchers -= 1;
+        if (response.created || response.canceled) this.#count(response);
         this.#left -= host.deliver(response);
       },
       ended: (error) => this.#end(error),
     });
   }
 
-  request(request: ServedRequest): void {
+  /** A compacted watcher keeps its id and its memory until the client cancels it. */
+  #count({ created, canceled, compactRevision, watchId }: WatchResponse): void {
+    if (created) {
+      const cost = this.#creating.shift() ?? 0;
+      if (canceled) this.#charge(-cost);
+      else this.#costs.set(watchId, cost);
+    } else if (compactRevision === 0) {
+      this.#charge(-(this.#costs.get(watchId) ?? 0));
+      this.#costs.delete(watchId);
+    }
+  }
+
+  #charge(bytes: number): void {
+    this.#chargedBytes += bytes;
+    this.#account.buffer(bytes);
+  }
+
+  request(given: ServedRequest): void {
     if (this.#ended) return;
+    const request = withOwnKeys(given);
+    const cost = costOf(request);
+    if (cost > 0 && !this.#account.hasRoom(cost)) {
+      this.#refuse();
+      return;
+    }
+    this.#charge(cost);
+    if (request.kind === "create") this.#creating.push(cost);
     if (this.#waiting.length === 0 && this.#writable) this.#ask(request);
     else if (this.#waiting.length >= WAITING_MAX) this.#refuse();
-    else this.#waiting.push(request);
+    else {
+      this.#waiting.push(request);
+      this.#charge(WAITING_BYTES);
+    }
   }
 
   /** Returns false if the client gives back more than it was sent. */
@@ -73,7 +115,10 @@ export class WatchFlow {
   }
 
   resume(): void {
-    while (this.#waiting.length > 0 && this.#writable) this.#ask(this.#waiting.shift()!);
+    while (this.#waiting.length > 0 && this.#writable) {
+      this.#charge(-WAITING_BYTES);
+      this.#ask(this.#waiting.shift()!);
+    }
     if (this.#writable) this.#served.resume();
   }
 
@@ -82,6 +127,7 @@ export class WatchFlow {
     if (this.#ended) return;
     this.#ended = true;
     this.#waiting = [];
+    this.#charge(-this.#chargedBytes);
     this.#served.close();
   }
 
@@ -90,7 +136,7 @@ export class WatchFlow {
   }
 
   #ask(request: ServedRequest): void {
-    if (request.kind === "create" && this.#watchers >= WATCHERS_MAX) this.#refuse();
+    if (request.kind === "create" && this.#costs.size >= WATCHERS_MAX) this.#refuse();
     else this.#served.request(request);
   }
 
@@ -103,6 +149,25 @@ export class WatchFlow {
     if (this.#ended) return;
     this.#ended = true;
     this.#waiting = [];
+    this.#charge(-this.#chargedBytes);
     this.#host.ended(error);
   }
+}
+
+/** A key may be a view of a much larger message, and would keep all of it in memory. */
+function withOwnKeys(request: ServedRequest): ServedRequest {
+  if (request.kind === "observe") return { ...request, name: new Uint8Array(request.name) };
+  if (request.kind !== "create") return request;
+  const { key, rangeEnd } = request;
+  return {
+    ...request,
+    key: new Uint8Array(key),
+    ...(rangeEnd === undefined ? {} : { rangeEnd: new Uint8Array(rangeEnd) }),
+  };
+}
+
+/** The member keeps a watcher's keys about twice. */
+function costOf(request: ServedRequest): number {
+  if (request.kind === "observe") return WATCHER_BYTES + 2 * request.name.length;
+  return request.kind === "create" ? WATCHER_BYTES + 2 * (request.key.length + (request.rangeEnd?.length ?? 0)) : 0;
 }

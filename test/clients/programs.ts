@@ -62,7 +62,7 @@ export function buildGo(folder: string): string {
 }
 
 /** Builds the program of this module, which takes a while the first time. Throws `Unreachable` without Go, too. */
-function buildModule(name: "etcd" | "control-plane"): string {
+function buildModule(name: "etcd" | "control-plane" | "h2spec", main: string = "."): string {
   const binary = join(CACHE, name);
   const sources = join(HERE, name);
   const [versions, done] = [join(sources, "go.sum"), `${binary}.sum`];
@@ -71,13 +71,14 @@ function buildModule(name: "etcd" | "control-plane"): string {
   fetch("go", "-C", sources, "mod", "download");
   // Several tests may build it at the same time, and start what the others have built.
   const own = `${binary}-${process.pid}`;
-  run("env", "CGO_ENABLED=0", "go", "build", "-C", sources, "-buildvcs=false", ...SPARING, "-o", own, ".");
+  run("env", "CGO_ENABLED=0", "go", "build", "-C", sources, "-buildvcs=false", ...SPARING, "-o", own, main);
   renameSync(own, binary);
   copyFileSync(versions, done);
   return binary;
 }
 
 export const buildEtcd = (): string => buildModule("etcd");
+export const buildH2spec = (): string => buildModule("h2spec", "github.com/summerwind/h2spec/cmd/h2spec");
 export const buildControlPlane = (): string => buildModule("control-plane");
 
 const KUBERNETES = "v0.37.4";
@@ -175,7 +176,7 @@ export const PROGRAMS: readonly Program[] = [
   },
 ];
 
-export function hasTool({ tool }: Program): boolean {
+export function hasTool({ tool }: Pick<Program, "tool">): boolean {
   return spawnSync("/bin/sh", ["-c", `command -v ${tool}`], { stdio: "ignore" }).status === 0;
 }
 

@@ -2,6 +2,7 @@
  * etcd's clients resume a watch after the last revision that they have received. Automatic compaction must not pass
  * that revision while the watch is open, or the watch would end as compacted at the next reconnection.
  */
+
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { watchHandler } from "../../src/etcd/server/watch.ts";
@@ -9,6 +10,7 @@ import { THE_MEMBER } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import type { WatchCreate, WatchResponse } from "../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
+import { unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { GrpcClient, type Json } from "../support/grpc-client.ts";
 import { openNode } from "../support/node.ts";
 import { Story } from "../support/story.ts";
@@ -35,6 +37,8 @@ class EtcdWatch {
       timeoutMs: Infinity,
       requireLeader: false,
       isGateway: false,
+      remote: "",
+      account: unlimitedAccount(),
       apiVersion: "3.7",
       userAgent: "grpc-go/1.79.0",
       identity: THE_MEMBER,

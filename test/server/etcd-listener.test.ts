@@ -5,17 +5,10 @@ import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
 import { leaseId, revision, term } from "../../src/base/ids.ts";
-import {
-  FRONT_BYTES,
-  framed,
-  type HeldBytes,
-  MessageDeframer,
-  percentEncoded,
-  timeoutOf,
-} from "../../src/etcd/framing.ts";
+import { FRONT_BYTES, framed, MessageDeframer, percentEncoded, timeoutOf } from "../../src/etcd/framing.ts";
 import { callHandlers } from "../../src/etcd/server/calls.ts";
 import { Gateway } from "../../src/etcd/server/gateway.ts";
-import { GrpcListener, HELD_MAX } from "../../src/etcd/server/grpc.ts";
+import { GrpcListener } from "../../src/etcd/server/grpc.ts";
 import { watchHandler } from "../../src/etcd/server/watch.ts";
 import { errorOf, refusalOf } from "../../src/etcd/status.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
@@ -25,6 +18,7 @@ import type { WatchResponse } from "../../src/protocol/watch.ts";
 import type { Service } from "../../src/server/service.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
 import type { HttpExchange } from "../../src/transport/exchange.ts";
+import { MemoryBudget, unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { STAMP, serviceOf } from "../support/service.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -68,7 +62,7 @@ describe("framing", () => {
     const stream = Uint8Array.of(...frame("one"), ...frame(""), ...frame("three"));
     for (let first = 0; first <= stream.length; first++) {
       for (let second = first; second <= stream.length; second++) {
-        const held = { bytes: 0 };
+        const held = unlimitedAccount();
         const messages = new MessageDeframer(100, held);
         const found: string[] = [];
         for (const part of [stream.slice(0, first), stream.slice(first, second), stream.slice(second)]) {
@@ -83,7 +77,7 @@ describe("framing", () => {
   test("refuses what is compressed, and what is too large before it has come", () => {
     const refusal = (front: readonly number[]): unknown => {
       try {
-        new MessageDeframer(100, { bytes: 0 }).push(Uint8Array.from(front), () => {});
+        new MessageDeframer(100).push(Uint8Array.from(front), () => {});
       } catch (error) {
         return error;
       }
@@ -108,7 +102,7 @@ describe("incomplete messages", () => {
   test("that come byte by byte take little more memory than their bytes", () => {
     setFlagsFromString("--expose-gc");
     const collect: () => void = runInNewContext("gc");
-    const messages = new MessageDeframer(1 << 20, { bytes: 0 });
+    const messages = new MessageDeframer(1 << 20);
     collect();
     const before = process.memoryUsage().heapUsed;
     for (let i = 0; i < 300_000; i++) messages.push(Uint8Array.of(i === 2 ? 15 : 0), () => {});
@@ -117,22 +111,25 @@ describe("incomplete messages", () => {
     expect(messages.waiting).toBe(300_000);
   });
 
-  /** A member whose callers have sent as much of their messages as all together may. */
+  /** A member whose memory budget fills up after a call has begun, or while it runs. */
   const full = (
     result: Result = { kind: "put", revision: revision(2) },
-  ): { ask: (isGrpc: boolean, body: Uint8Array) => Promise<unknown>; held: HeldBytes } => {
+    fills: "before the request" | "after the request" | "never" = "never",
+  ): { ask: (isGrpc: boolean, body: Uint8Array) => Promise<unknown>; budget: MemoryBudget } => {
     const header = { ...STAMP, revision: revision(2), raftTerm: term(1) };
     const service = serviceOf(new NodeClock(), { handle: (async () => ({ header, result })) as Service["handle"] });
     const handlers = callHandlers(service);
-    const held = { bytes: HELD_MAX + 1 };
-    const options = { service, handlers, maxMessageBytes: 100, held };
+    const budget = new MemoryBudget(8 << 20);
+    const options = { service, handlers, maxMessageBytes: 100 };
     const grpc = new GrpcListener({ ...options, meter: { receivedBytes: 0, sentBytes: 0 } });
     const gateway = new Gateway(options);
     const ask = (isGrpc: boolean, body: Uint8Array): Promise<unknown> =>
       new Promise((resolve) => {
         let status: unknown;
         const path = isGrpc ? "/etcdserverpb.KV/Put" : "/v3/kv/put";
+        const account = budget.open(() => {});
         const exchange: HttpExchange = {
+          account,
           request: { version: "2", method: "POST", path, headers: {}, remote: "" },
           ...{ onData() {}, onEnd() {}, onAbort() {}, onWritable() {} },
           ...{ consumed() {}, write() {}, abort() {}, writable: true, bufferedBytes: 0, roomBytes: 1 << 20 },
@@ -142,16 +139,19 @@ describe("incomplete messages", () => {
           end: (trailers) => resolve(trailers?.["grpc-status"] ?? status),
         };
         (isGrpc ? grpc : gateway).serve(exchange);
+        if (fills === "before the request") account.buffer(6 << 20);
         exchange.onData(body);
+        if (fills === "after the request") account.buffer(6 << 20);
+        if (fills === "before the request") account.buffer(-6 << 20);
       });
-    return { ask, held };
+    return { ask, budget };
   };
 
   test("of all callers together have a limit, over gRPC and over the gateway", async () => {
-    const { ask, held } = full();
+    const { ask, budget } = full(undefined, "before the request");
     expect(await ask(true, Uint8Array.of(0, 0, 0, 0, 9, 1))).toBe("8");
     expect(await ask(false, bytes("{"))).toBe(429);
-    expect(held.bytes).toBe(HELD_MAX + 1);
+    expect(budget.bytes).toBe(0);
   });
 
   test("do not make room for an answer that would end the connection", async () => {
@@ -171,8 +171,12 @@ describe("incomplete messages", () => {
   });
 
   test("of others are no reason to refuse a put that is applied", async () => {
-    const { ask } = full();
+    const { ask } = full(undefined, "after the request");
     expect(await ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61))).toBe("0");
+  });
+
+  test("after a request are no reason to reject that request", async () => {
+    expect(await full().ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61, 1, 0, 0, 0, 0))).toBe("0");
   });
 });
 
@@ -196,7 +200,7 @@ test("replayed events are stamped with their last revision: clients go on from t
     }),
   });
   const caller = { timeoutMs: 1, requireLeader: false, apiVersion: "", userAgent: "", isGateway: false, identity: 0 };
-  const call = { ...caller, writable: true, end() {} };
+  const call = { ...caller, remote: "", account: unlimitedAccount(), writable: true, end() {} };
   const serving = watchHandler(service).open({ ...call, send: (response) => sent.push(response) });
   serving.receive({ kind: "create", key: bytes("a") });
   expect(sent.map(({ header: { revision: at } }) => at)).toEqual([7]);

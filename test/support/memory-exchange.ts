@@ -1,8 +1,10 @@
 /** HTTP over a connection in memory, for the simulator. */
+
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Clock } from "../../src/platform/clock.ts";
 import type { SimulatedWorld } from "../../src/testing/world.ts";
 import type { Headers, HttpExchange, HttpRequest } from "../../src/transport/exchange.ts";
+import { type MemoryAccount, unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { BACKLOG_BYTES_MAX, type Connection } from "../../src/transport/network.ts";
 
 /** The first byte of each frame says what follows. */
@@ -38,6 +40,7 @@ const json = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value));
 
 export class MemoryExchange implements HttpExchange {
   readonly request: HttpRequest;
+  readonly account: MemoryAccount = unlimitedAccount();
   readonly #connection: Connection;
   readonly #clock: Clock;
   #isOver = false;

@@ -39,6 +39,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
     onLeader() {},
     members: () => [],
     alarms: () => [],
+    isAuthenticated: () => true,
     userName: () => undefined,
     reclaim: async () => {},
     metricsPage: async () => "",

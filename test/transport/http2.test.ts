@@ -304,7 +304,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.connection.isOver).toBe(true);
   });
 
-  test("a quiet connection stays as long as its pings are answered", () => {
+  test("a quiet connection stays as long as its pings are answered within two hours", () => {
     const peer = new Peer();
     const beats = (count: number): void => {
       for (let i = 0; i < count; i++) peer.connection.beat();
@@ -316,7 +316,9 @@ describe("streams of an HTTP/2 connection", () => {
       peer.send(frame(TYPE.ping, FLAG.ack, 0, new Uint8Array(8)));
     }
     peer.send(open(1));
-    beats(51);
+    beats(7_220);
+    expect(peer.ends()).toEqual([]);
+    beats(1);
     expect(peer.ends()).toEqual([`good-bye ${CODE.none}: no answer to a ping`]);
     expect(peer.aborted).toBe(1);
   });
@@ -374,10 +376,41 @@ describe("hostile input to an HTTP/2 connection", () => {
     expect(peer.exchanges).toHaveLength(1);
   });
 
-  test("streams beyond the limit are refused, so that the caller may ask again", () => {
+  test("the settings name no limit of streams, at which a client would wait for ever", () => {
+    const [settings] = new Http2Connection({ remote: "", onRequest() {}, onOutput() {} }).output(0);
+    const names = [];
+    for (let at = 9; at < 9 + (get32(settings!, 0) >>> 8); at += 6) names.push(settings![at + 1]);
+    expect(names).toEqual([SETTING.windowBytes, SETTING.headerBytes]);
     const peer = new Peer();
     for (let i = 0; i < 16_385; i++) peer.send(open(2 * i + 1));
-    expect(peer.ends()).toEqual([`reset ${2 * 16_384 + 1}: ${CODE.refusedStream}`]);
+    expect([peer.ends(), peer.exchanges.length]).toEqual([[], 16_385]);
+  });
+
+  test("a client may send a ping after each response, however many it gets in a second", () => {
+    const peer = new Peer({ onRequest: echo });
+    const ping = frame(TYPE.ping, 0, 0, new Uint8Array(8));
+    for (let id = 1; id < 24_000; id += 2) {
+      peer.send(open(id), frame(TYPE.data, FLAG.endStream, id, [1]));
+      peer.connection.output(1 << 20);
+      peer.send(ping);
+    }
+    expect(peer.ends()).toEqual([]);
+  });
+
+  test("a larger initial window wakes the streams that wait: at once, or at the next beat after many changes", () => {
+    const peer = new Peer({}, [[SETTING.windowBytes, 0]]);
+    for (let i = 0; i < 1_000; i++) peer.send(asked(2 * i + 1));
+    peer.exchanges[0]!.write(new Uint8Array(100));
+    const sent = (): number =>
+      peer.read().reduce((sum, { type, payload }) => sum + (type === TYPE.data ? payload.length : 0), 0);
+    expect(sent()).toBe(0);
+    const widened = Array.from({ length: 6 }, (_, i) => {
+      peer.send(settingsFrame([[SETTING.windowBytes, i + 1]]));
+      return sent();
+    });
+    expect(widened).toEqual([1, 1, 1, 1, 0, 0]);
+    peer.connection.beat();
+    expect(sent()).toBe(2);
   });
 
   test("a reader that stands still costs bounded memory", () => {

@@ -1,9 +1,11 @@
 /** etcd's calls with one answer. Most of them are requests that quorate has too. */
+
 import { StoreError } from "../../base/errors.ts";
 import { ruleOf } from "../../protocol/kinds.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { Service } from "../../server/service.ts";
+import { rangeCost } from "../../transport/costs.ts";
 import {
   CALLS,
   DEFRAGMENT,
@@ -42,7 +44,7 @@ function asEtcd(response: Response): Response {
 function inParts({ header, result }: Response): AnswerParts | undefined {
   if (result.kind !== "range" || !isLongRange(result)) return undefined;
   const range = { header, result };
-  return { protobuf: () => rangeInParts(range), json: () => rangeJsonInParts(range) };
+  return { cost: rangeCost(result.kvs), protobuf: () => rangeInParts(range), json: () => rangeJsonInParts(range) };
 }
 
 function called(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
@@ -51,8 +53,8 @@ function called(service: Service, method: Method<Request, Response>): Unary<Requ
     isLong,
     answerNow: (request, { identity }) =>
       request.kind === "range" ? service.answerNow(request, identity, false) : undefined,
-    async answer(request, { timeoutMs, identity }, signal) {
-      return asEtcd(await service.handle(request, { timeoutMs, signal }, identity));
+    async answer(request, { timeoutMs, identity, remote }, signal) {
+      return asEtcd(await service.handle(request, { timeoutMs, signal, remote }, identity));
     },
     inParts,
     own: (request) => request,

@@ -6,7 +6,7 @@ import type { HttpExchange } from "../../transport/exchange.ts";
 import { callHandlers } from "./calls.ts";
 import { Gateway } from "./gateway.ts";
 import { GrpcListener } from "./grpc.ts";
-import { serveHealth } from "./http.ts";
+import { HealthPages } from "./http.ts";
 import { Meter } from "./meter.ts";
 import { streamHandlers } from "./streams.ts";
 import { watchHandler } from "./watch.ts";
@@ -15,29 +15,33 @@ export interface EtcdListenerOptions {
   readonly clock: Clock;
   /** The most bytes of one message from a client. */
   readonly maxMessageBytes: number;
+  /** With false, only the pages of http.ts are served. Default true. */
+  readonly etcdApi?: boolean | undefined;
 }
 
 export class EtcdListener {
   readonly meter: Meter;
-  readonly #service: Service;
+  readonly #pages: HealthPages;
+  readonly #isApiOn: boolean;
   readonly #grpc: GrpcListener;
   readonly #gateway: Gateway;
 
-  constructor(service: Service, { clock, maxMessageBytes }: EtcdListenerOptions) {
+  constructor(service: Service, { clock, maxMessageBytes, etcdApi = true }: EtcdListenerOptions) {
     const meter = new Meter(clock);
     this.meter = meter;
-    this.#service = service;
+    this.#pages = new HealthPages(service, meter);
+    this.#isApiOn = etcdApi;
     const all = [...callHandlers(service), ...streamHandlers(service), watchHandler(service)];
     const handlers = all.map((handler) => meter.measured(handler));
-    const held = { bytes: 0 };
-    this.#grpc = new GrpcListener({ service, handlers, meter, maxMessageBytes, held });
-    this.#gateway = new Gateway({ service, handlers, maxMessageBytes, held });
+    this.#grpc = new GrpcListener({ service, handlers, meter, maxMessageBytes });
+    this.#gateway = new Gateway({ service, handlers, maxMessageBytes });
   }
 
   serve(exchange: HttpExchange): void {
     const { headers, path } = exchange.request;
-    if (headers["content-type"]?.startsWith("application/grpc") === true) this.#grpc.serve(exchange);
+    if (!this.#isApiOn) this.#pages.serve(exchange);
+    else if (headers["content-type"]?.startsWith("application/grpc") === true) this.#grpc.serve(exchange);
     else if (Gateway.isFor(path)) this.#gateway.serve(exchange);
-    else serveHealth(exchange, this.#service, this.meter);
+    else this.#pages.serve(exchange);
   }
 }

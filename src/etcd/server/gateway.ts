@@ -2,15 +2,18 @@
  * Serves the handlers of gRPC as JSON over HTTP, under etcd's paths, for `curl`, Patroni and other clients without
  * gRPC.
  */
+
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Request } from "../../protocol/requests.ts";
+import { requestCost } from "../../transport/costs.ts";
 import type { Headers, HttpExchange } from "../../transport/exchange.ts";
 import { PartialMessage } from "../framing.ts";
 import { ObjectEnds } from "../json.ts";
 import { GRPC, GrpcError } from "../status.ts";
-import { type GrpcOptions, HELD_MAX } from "./grpc.ts";
+import type { GrpcOptions } from "./grpc.ts";
 import {
+  type AnswerParts,
   type Caller,
   type GrpcHandler,
   isStreaming,
@@ -18,8 +21,8 @@ import {
   type Streaming,
   type Unary,
 } from "./handlers.ts";
-import { callerOf } from "./identity.ts";
-import { refusalFor } from "./refusals.ts";
+import { admitRequest, callerOf } from "./identity.ts";
+import { admitResponse, refusalFor } from "./refusals.ts";
 
 const PREFIX = /^\/v3(?:beta)?(\/[^?]*)/;
 
@@ -68,7 +71,7 @@ export class Gateway {
         refuse(exchange, new GrpcError(GRPC.UNIMPLEMENTED, "Method Not Allowed"), 405);
         return;
       }
-      const caller = callerOf(exchange.request, this.#o.service, true);
+      const caller = callerOf(exchange, this.#o.service, true);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {
@@ -77,7 +80,7 @@ export class Gateway {
   }
 
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {
-    const body = new PartialMessage(this.#o.held);
+    const body = new PartialMessage(exchange.account);
     let isGone = false;
     let gone: AbortController | undefined;
     const fail = (error: unknown, request?: Request): void => {
@@ -86,9 +89,12 @@ export class Gateway {
     };
     exchange.onData = (bytes) => {
       body.push(bytes);
-      const refusal = this.#refusal(body);
-      if (refusal === undefined) exchange.consumed(bytes.length);
-      else fail(refusal);
+      try {
+        this.#admit(body, caller);
+        exchange.consumed(bytes.length);
+      } catch (error) {
+        fail(error);
+      }
     };
     exchange.onEnd = () => {
       const ask = async (): Promise<void> => {
@@ -96,13 +102,25 @@ export class Gateway {
         body.drop();
         const request = handler.method.request.fromJson(bytes);
         if (handler.isLong?.(request) === true) gone = new AbortController();
+        const own = handler.own?.(request);
+        const cost = requestCost(own, bytes.length);
+        exchange.account.hold(cost);
         try {
           const answer = await handler.answer(request, caller, gone?.signal);
+          if (isGone) return;
           const parts = handler.inParts?.(answer);
-          if (parts !== undefined) await this.#inParts(exchange, parts.json(), () => isGone);
-          else respond(exchange, 200, encodeUtf8(JSON.stringify(handler.method.response.toJson(answer))));
+          if (parts !== undefined) {
+            admitResponse(exchange, own, parts.cost);
+            await this.#inParts(exchange, parts, () => isGone);
+            return;
+          }
+          const json = encodeUtf8(JSON.stringify(handler.method.response.toJson(answer)));
+          admitResponse(exchange, own, json.length);
+          respond(exchange, 200, json);
         } catch (error) {
-          fail(error, handler.own?.(request));
+          fail(error, own);
+        } finally {
+          exchange.account.hold(-cost);
         }
       };
       ask().catch(fail);
@@ -116,17 +134,22 @@ export class Gateway {
   }
 
   /** Sends one part in each turn of the event loop, so that other calls go on meanwhile. Waits for slow callers. */
-  async #inParts(exchange: HttpExchange, parts: Iterable<string>, isGone: () => boolean): Promise<void> {
+  async #inParts(exchange: HttpExchange, parts: AnswerParts, isGone: () => boolean): Promise<void> {
     exchange.respond(200, headersFor(exchange));
-    for (const part of parts) {
-      exchange.write(encodeUtf8(part));
-      await new Promise<void>((resolve) => this.#o.service.clock.defer(resolve));
-      while (!exchange.writable && !isGone()) {
-        await new Promise<void>((resolve) => {
-          exchange.onWritable = resolve;
-        });
+    exchange.account.hold(parts.cost);
+    try {
+      for (const part of parts.json()) {
+        exchange.write(encodeUtf8(part));
+        await new Promise<void>((resolve) => this.#o.service.clock.defer(resolve));
+        while (!exchange.writable && !isGone()) {
+          await new Promise<void>((resolve) => {
+            exchange.onWritable = resolve;
+          });
+        }
+        if (isGone()) return;
       }
-      if (isGone()) return;
+    } finally {
+      exchange.account.hold(-parts.cost);
     }
     exchange.end();
   }
@@ -134,7 +157,7 @@ export class Gateway {
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
     let isOver = false;
     let hasBegun = false;
-    const begun = new PartialMessage(this.#o.held);
+    const begun = new PartialMessage(exchange.account);
     const begin = (status: number): void => {
       if (!hasBegun) exchange.respond(status, headersFor(exchange));
       hasBegun = true;
@@ -176,14 +199,14 @@ export class Gateway {
       try {
         for (let end = ends.next(bytes, at); end >= 0 && !isOver; end = ends.next(bytes, at)) {
           begun.push(bytes.subarray(at, end));
+          this.#admit(begun, caller);
           const request = begun.join();
           begun.drop();
           at = end;
           serving.receive(handler.method.request.fromJson(request));
         }
         if (!isOver && at < bytes.length) begun.push(bytes.subarray(at));
-        const refusal = this.#refusal(begun);
-        if (refusal !== undefined) throw refusal;
+        if (begun.length > 0) this.#admit(begun, caller);
       } catch (error) {
         fail(error);
       }
@@ -212,9 +235,9 @@ export class Gateway {
     };
   }
 
-  #refusal({ length }: PartialMessage): StoreError | undefined {
-    if (length > this.#o.maxMessageBytes) return new StoreError("REQUEST_TOO_LARGE");
-    return length > 0 && this.#o.held.bytes > HELD_MAX ? new StoreError("TOO_MANY_REQUESTS") : undefined;
+  #admit({ length }: PartialMessage, caller: Caller): void {
+    if (length > this.#o.maxMessageBytes) throw new StoreError("REQUEST_TOO_LARGE");
+    admitRequest(this.#o.service, caller, length);
   }
 }
 

@@ -1,12 +1,15 @@
 /** Serves the handlers as gRPC. Each HTTP exchange is one call. */
+
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Service } from "../../server/service.ts";
+import { requestCost } from "../../transport/costs.ts";
 import type { Headers, HttpExchange } from "../../transport/exchange.ts";
-import { FRONT_BYTES, framed, frontOf, type HeldBytes, MessageDeframer, percentEncoded } from "../framing.ts";
+import { FRONT_BYTES, framed, frontOf, MessageDeframer, percentEncoded } from "../framing.ts";
 import { GRPC, GrpcError } from "../status.ts";
 import {
+  type AnswerParts,
   type Caller,
   type GrpcHandler,
   isStreaming,
@@ -15,14 +18,11 @@ import {
   type Streaming,
   type Unary,
 } from "./handlers.ts";
-import { callerOf } from "./identity.ts";
-import { refusalFor } from "./refusals.ts";
+import { admitRequest, callerOf } from "./identity.ts";
+import { admitResponse, refusalFor } from "./refusals.ts";
 
 const HEADERS: Headers = { "content-type": "application/grpc" };
 const OK: Headers = { "grpc-status": "0" };
-
-/** The most bytes of incomplete messages in all calls together. Above it, calls with such a message are refused. */
-export const HELD_MAX: number = 256 << 20;
 
 export interface GrpcOptions {
   readonly service: Service;
@@ -30,7 +30,6 @@ export interface GrpcOptions {
   readonly meter: { receivedBytes: number; sentBytes: number };
   /** The most bytes of one message. */
   readonly maxMessageBytes: number;
-  readonly held: HeldBytes;
 }
 
 export class GrpcListener {
@@ -49,7 +48,7 @@ export class GrpcListener {
     try {
       const handler = this.#byPath.get(path);
       if (handler === undefined) throw this.#unknown(path);
-      const caller = callerOf(exchange.request, this.#o.service, false);
+      const caller = callerOf(exchange, this.#o.service, false);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {
@@ -65,11 +64,17 @@ export class GrpcListener {
     return new GrpcError(GRPC.UNIMPLEMENTED, what);
   }
 
+  #deframer(caller: Caller): MessageDeframer {
+    const { service, maxMessageBytes } = this.#o;
+    return new MessageDeframer(maxMessageBytes, caller.account, (length) => admitRequest(service, caller, length));
+  }
+
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {
     let isAsked = false;
     let isGone = false;
     let gone: AbortController | undefined;
-    const messages = new MessageDeframer(this.#o.maxMessageBytes, this.#o.held);
+    let own: Request | undefined;
+    const messages = this.#deframer(caller);
     const fail = (error: unknown, request?: Request): void =>
       refuse(exchange, refusalFor(this.#o.service, exchange, error, request));
     const send = (parts: readonly Uint8Array[]): void => {
@@ -84,8 +89,12 @@ export class GrpcListener {
           const message = framed(handler.method.response.encode(value, FRONT_BYTES));
           // A write may have been applied. After this error, no client repeats the request.
           if (message.length > exchange.roomBytes) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+          admitResponse(exchange, own, message.length);
           send([message]);
-        } else this.#gather(exchange, parts.protobuf(), () => isGone, send).catch(fail);
+        } else {
+          admitResponse(exchange, own, parts.cost);
+          this.#gather(exchange, parts, () => isGone, send).catch(fail);
+        }
       } catch (error) {
         fail(error);
       }
@@ -94,7 +103,7 @@ export class GrpcListener {
       if (isAsked) return;
       isAsked = true;
       const request = handler.method.request.decode(bytes);
-      const refused = (error: unknown): void => fail(error, handler.own?.(request));
+      own = handler.own?.(request);
       try {
         const now = handler.answerNow?.(request, caller);
         if (now !== undefined) {
@@ -102,13 +111,26 @@ export class GrpcListener {
           return;
         }
         if (handler.isLong?.(request) === true) gone = new AbortController();
-        handler.answer(request, caller, gone?.signal).then(answer, refused);
+        const answering = handler.answer(request, caller, gone?.signal);
+        const cost = requestCost(own, bytes.length);
+        exchange.account.hold(cost);
+        answering.then(
+          (value) => {
+            exchange.account.hold(-cost);
+            if (!isGone) answer(value);
+          },
+          (error) => {
+            exchange.account.hold(-cost);
+            fail(error, own);
+          },
+        );
       } catch (error) {
-        refused(error);
+        fail(error, own);
       }
     };
     exchange.onData = (bytes) => {
-      if (!isAsked) this.#take(messages, bytes, ask, fail);
+      // Ignore an error in the bytes after the request, because the request may already be applied.
+      if (!isAsked) this.#take(messages, bytes, ask, (error) => own === undefined && fail(error));
       // The call has only one request.
       if (isAsked) messages.drop();
       exchange.consumed(bytes.length);
@@ -130,35 +152,37 @@ export class GrpcListener {
    */
   async #gather(
     exchange: HttpExchange,
-    parts: Iterable<Uint8Array>,
+    parts: AnswerParts,
     isGone: () => boolean,
     send: (parts: readonly Uint8Array[]) => void,
   ): Promise<void> {
     const before = this.#gathering;
     const done = deferred<void>();
     this.#gathering = done.promise;
+    const gathered: Uint8Array[] = [];
+    let length = 0;
+    exchange.account.hold(parts.cost);
     try {
       await before;
-      const gathered: Uint8Array[] = [];
-      let length = 0;
-      for (const part of parts) {
+      for (const part of parts.protobuf()) {
         if (isGone()) return;
         gathered.push(part);
         length += part.length;
         await new Promise<void>((resolve) => this.#o.service.clock.defer(resolve));
       }
-      // Other large answers may still wait in this connection.
-      if (FRONT_BYTES + length > exchange.roomBytes) throw new StoreError("TOO_MANY_REQUESTS");
-      send([frontOf(length), ...gathered]);
     } finally {
+      exchange.account.hold(-parts.cost);
       done.resolve();
     }
+    // Other large answers may still wait in this connection.
+    if (FRONT_BYTES + length > exchange.roomBytes) throw new StoreError("TOO_MANY_REQUESTS");
+    send([frontOf(length), ...gathered]);
   }
 
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
     let isOver = false;
     let hasBegun = false;
-    const messages = new MessageDeframer(this.#o.maxMessageBytes, this.#o.held);
+    const messages = this.#deframer(caller);
     const begin = (): void => {
       if (!hasBegun) exchange.respond(200, HEADERS);
       hasBegun = true;
@@ -225,8 +249,6 @@ export class GrpcListener {
     this.#o.meter.receivedBytes += part.length;
     try {
       messages.push(part, onMessage);
-      // Refuse only a call whose message is incomplete. A complete request may already be applied.
-      if (messages.waiting > 0 && this.#o.held.bytes > HELD_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     } catch (error) {
       messages.drop();
       fail(error);

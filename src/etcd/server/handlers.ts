@@ -2,6 +2,7 @@
 
 import type { Identity } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
+import type { MemoryAccount } from "../../transport/memory-budget.ts";
 import type { Method } from "../messages.ts";
 
 export interface Caller {
@@ -15,10 +16,16 @@ export interface Caller {
   /** The header `user-agent`, or "". */
   readonly userAgent: string;
   readonly identity: Identity;
+  /** The caller's "host:port". */
+  readonly remote: string;
+  /** The memory of the caller's connection. */
+  readonly account: MemoryAccount;
 }
 
 /** A large answer in parts. Each part is encoded when it is taken. */
 export interface AnswerParts {
+  /** The memory that the response takes until its last part is encoded. */
+  readonly cost: number;
   protobuf(): Iterable<Uint8Array>;
   json(): Iterable<string>;
 }

@@ -2,12 +2,14 @@
  * `/health`, `/livez`, `/readyz`, `/metrics` and `/version`, as etcd answers them (etcd-semantics 12.4 to 12.6). They
  * need no login, and show no keys.
  */
+
 import { messageOf } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import { THE_MEMBER } from "../../protocol/identity.ts";
 import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import type { Service } from "../../server/service.ts";
-import { type HttpAnswer, type HttpExchange, serveReads } from "../../transport/exchange.ts";
+import { REQUEST_OVERHEAD } from "../../transport/costs.ts";
+import { type HttpAnswer, type HttpExchange, sendAnswer, serveReads, textAnswer } from "../../transport/exchange.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../version.ts";
 
 const TEXT = "text/plain; charset=utf-8";
@@ -28,17 +30,73 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
   await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, THE_MEMBER);
 }
 
-/** `counts`: how often `/health` found the member healthy or unhealthy. */
-export function serveHealth(
-  exchange: HttpExchange,
-  service: Service,
-  counts: { healthy: number; unhealthy: number },
-): void {
-  serveReads(exchange, async (path) => {
-    const answer = await healthAnswer(path, service);
-    if (/^\/health(\?|$)/.test(path)) counts[answer.status === 200 ? "healthy" : "unhealthy"] += 1;
-    return answer;
-  });
+/** Anybody may ask for `/metrics`, and making the page takes milliseconds. So requests this close together share one. */
+const METRICS_MS = 20;
+/** The memory of a request for a page while it waits. */
+const PAGE_COST = 4 * REQUEST_OVERHEAD;
+
+export class HealthPages {
+  readonly #service: Service;
+  readonly #counts: { healthy: number; unhealthy: number };
+  /** Requests that wait for the next page of metrics. */
+  #scrapes: ((answer: Promise<HttpAnswer>) => void)[] = [];
+  #isRendering = false;
+  #nextRenderAt = 0;
+
+  /** `counts`: how often `/health` found the member healthy or unhealthy. */
+  constructor(service: Service, counts: { healthy: number; unhealthy: number }) {
+    this.#service = service;
+    this.#counts = counts;
+  }
+
+  serve(exchange: HttpExchange): void {
+    const { account } = exchange;
+    if (!account.hasRoom(PAGE_COST)) {
+      sendAnswer(exchange, textAnswer(429, "too many requests\n"));
+      return;
+    }
+    serveReads(exchange, async (path) => {
+      // A probe may wait for a leader long after its caller has gone.
+      account.hold(PAGE_COST);
+      try {
+        const answer = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthAnswer(path, this.#service));
+        if (/^\/health(\?|$)/.test(path)) this.#counts[answer.status === 200 ? "healthy" : "unhealthy"] += 1;
+        return answer;
+      } finally {
+        account.hold(-PAGE_COST);
+      }
+    });
+  }
+
+  /** The page is never older than the request. */
+  #metrics(): Promise<HttpAnswer> {
+    return new Promise((resolve) => {
+      this.#scrapes.push(resolve);
+      if (!this.#isRendering) void this.#render();
+    });
+  }
+
+  async #render(): Promise<void> {
+    const { clock } = this.#service;
+    this.#isRendering = true;
+    while (this.#scrapes.length > 0) {
+      const waitMs = this.#nextRenderAt - clock.now();
+      if (waitMs > 0) await new Promise<void>((resolve) => clock.after(waitMs, resolve));
+      const scrapes = this.#scrapes;
+      this.#scrapes = [];
+      const begunAt = clock.now();
+      const answer = healthAnswer("/metrics", this.#service);
+      await answer.catch(() => {});
+      // With many watchers a page takes longer. Then the pause is longer too.
+      this.#nextRenderAt = clock.now() + Math.min(1_000, Math.max(METRICS_MS, 9 * (clock.now() - begunAt)));
+      for (const [i, resolve] of scrapes.entries()) {
+        resolve(answer);
+        // Each response gets its own copy of the page.
+        if (i % 16 === 15) await new Promise<void>((next) => clock.defer(next));
+      }
+    }
+    this.#isRendering = false;
+  }
 }
 
 export async function healthAnswer(path: string, service: Service): Promise<HttpAnswer> {

@@ -1,6 +1,8 @@
 import { FAILURES, isError, StoreError } from "../../base/errors.ts";
+import { ruleOf } from "../../protocol/kinds.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Service } from "../../server/service.ts";
+import { REQUEST_OVERHEAD } from "../../transport/costs.ts";
 import type { HttpExchange } from "../../transport/exchange.ts";
 import { GRPC, GrpcError, refusalOf } from "../status.ts";
 
@@ -14,4 +16,10 @@ export function refusalFor(service: Service, exchange: HttpExchange, error: unkn
   const { remote, path } = exchange.request;
   service.log.error({ remote, path, error: String(error), stack }, "a request failed with an unexpected error");
   return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
+}
+
+/** Throws if the memory budget has no room for the response to a read. A client must get the result of a write. */
+export function admitResponse({ account }: HttpExchange, request: Request | undefined, bytes: number): void {
+  if (bytes <= REQUEST_OVERHEAD || request === undefined || account.hasRoom(bytes)) return;
+  if (ruleOf(request, "changes") === "nothing") throw new StoreError("TOO_MANY_REQUESTS");
 }

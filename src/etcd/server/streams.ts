@@ -1,4 +1,5 @@
 /** etcd's streams except watches. */
+
 import { sha256 } from "@noble/hashes/sha2.js";
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -8,6 +9,7 @@ import type { LeaseKeepAliveRequest, RangeRequest, SnapshotRequest } from "../..
 import type { RangeResult, Response, ResultOf, SnapshotPartResult } from "../../protocol/responses.ts";
 import type { Service } from "../../server/service.ts";
 import { SNAPSHOT_PAGE_BYTES } from "../../storage/snapshot-file.ts";
+import { REQUEST_OVERHEAD } from "../../transport/costs.ts";
 import { pagesOf } from "../../transport/pages.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import {
@@ -45,7 +47,9 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
         leader?.close();
         call.end(error);
       };
-      const leader = call.requireLeader ? untilLeaderless(service, end) : undefined;
+      // This takes a watch stream. The stream of an unauthenticated caller ends with its first request anyway.
+      const leader =
+        call.requireLeader && service.isAuthenticated(call.identity) ? untilLeaderless(service, end) : undefined;
       return {
         receive(request) {
           underWay += 1;
@@ -54,6 +58,9 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
             return;
           }
           const renewing = service.handle(request, { timeoutMs: call.timeoutMs }, call.identity);
+          const release = (): void => call.account.hold(-REQUEST_OVERHEAD);
+          call.account.hold(REQUEST_OVERHEAD);
+          renewing.then(release, release);
           // Answers have the order of the requests. The first error ends the stream.
           last = Promise.all([last, renewing]).then(([, response]) => {
             underWay -= 1;
@@ -152,6 +159,7 @@ function observe(service: Service): Streaming<{ readonly name: Uint8Array }, unk
     open(call) {
       const flow = new WatchFlow(
         {
+          account: call.account,
           open: (outlet) => service.watch(outlet, { requireLeader: call.requireLeader }, call.identity),
           deliver({ header, events: [event] }) {
             if (event !== undefined) call.send({ header, kv: event.kv });

@@ -43,6 +43,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Watc
       };
       const flow: WatchFlow = new WatchFlow(
         {
+          account: call.account,
           open: (outlet) => {
             const options = {
               requireLeader: call.requireLeader,

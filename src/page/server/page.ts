@@ -107,13 +107,14 @@ export class PageDoor {
   /** Returns the check for requests from the page. `undefined` if the connection does not come from the page. */
   guard(connection: { readonly path?: string | undefined; readonly remote: string }): PageGuard | undefined {
     if (connection.path === undefined || !isOfPage(connection.path)) return undefined;
-    return (request, identity) => {
+    return (request, identity, isAuthenticated = true) => {
       const need = request === "watch" ? "read" : ruleOf(request, "page");
       if (need === "never" || PAGE_MODES.indexOf(need) > PAGE_MODES.indexOf(this.#mode)) {
         const message = `quorate: the page may not do this here: the member's option "ui" is "${this.#mode}"`;
         throw new StoreError("PERMISSION_DENIED", { message });
       }
-      if (request === "watch" || need !== "edit") return;
+      // An unauthenticated caller changes nothing, and must not fill the log.
+      if (request === "watch" || need !== "edit" || !isAuthenticated) return;
       const { kind } = request;
       const user = this.#service.userName(identity);
       this.#service.log.info({ remote: connection.remote, user, kind, keys: keysOf(request) }, "a change by the page");
@@ -122,7 +123,7 @@ export class PageDoor {
 }
 
 /** Throws `PERMISSION_DENIED`. */
-export type PageGuard = (request: Request | "watch", identity: Identity) => void;
+export type PageGuard = (request: Request | "watch", identity: Identity, isAuthenticated?: boolean) => void;
 
 function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: PageMode, options: PageOptions): void {
   if (file === undefined) {

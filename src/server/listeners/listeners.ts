@@ -4,6 +4,7 @@ import { EtcdListener } from "../../etcd/server/etcd-listener.ts";
 import { PageDoor, type PageOptions } from "../../page/server/page.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { webSocketUrl } from "../../protocol/urls.ts";
+import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Network } from "../../transport/network.ts";
 import type { Service } from "../service.ts";
 import { ClientListener } from "./websocket.ts";
@@ -13,6 +14,8 @@ export interface ListenersOptions extends PageOptions {
   readonly clock: Clock;
   readonly network: Network;
   readonly maxMessageBytes: number;
+  readonly budget: MemoryBudget;
+  readonly etcdApi?: boolean | undefined;
 }
 
 export class Listeners {
@@ -45,6 +48,8 @@ export class Listeners {
       url,
       allowedOrigins,
       maxFrameBytes: maxMessageBytes,
+      budget: this.#o.budget,
+      http2: this.#o.etcdApi,
       page,
       onRequest: (exchange) => {
         if (!page.serve(exchange)) this.etcd.serve(exchange);

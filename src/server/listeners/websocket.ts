@@ -19,7 +19,7 @@ import {
   SharedEvents,
   type Stamp,
 } from "../../protocol/codec.ts";
-import { type Identity, NOBODY } from "../../protocol/identity.ts";
+import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
 import { ruleOf } from "../../protocol/kinds.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
@@ -39,9 +39,12 @@ import {
   WINDOW_BYTES_MAX,
   writeLeader,
 } from "../../transport/client-wire.ts";
+import { REQUEST_OVERHEAD, requestCost } from "../../transport/costs.ts";
 import type { HttpExchange } from "../../transport/exchange.ts";
 import { decodeFrame } from "../../transport/frame.ts";
+import { type MemoryAccount, type MemoryBudget, unlimitedAccount } from "../../transport/memory-budget.ts";
 import type { Connection, Listener, Network } from "../../transport/network.ts";
+import { RefusalLog } from "../../transport/refusals.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 
@@ -59,7 +62,9 @@ export type SocketHost = Pick<
   | "answer"
   | "answerNow"
   | "watch"
->;
+> &
+  // Without it, the host checks no logins itself.
+  Partial<Pick<Service, "isAuthenticated">>;
 
 export interface ClientListenerOptions {
   readonly network: Network;
@@ -67,6 +72,10 @@ export interface ClientListenerOptions {
   readonly url: string;
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
+  /** The memory for all connections. Default: no limit. */
+  readonly budget?: MemoryBudget | undefined;
+  /** See `ListenOptions`. */
+  readonly http2?: boolean | undefined;
   /** The member's own page, for browsers. Default: none. */
   readonly page?: PageDoor | undefined;
   /** Gets HTTP requests that do not ask for a WebSocket. Default: they get 404. */
@@ -108,6 +117,11 @@ const WATCH_RETRY_MS = 5;
 const CUT_OFF_MS = 100;
 /** The longest message before the hello, so that a stranger takes little memory. */
 const GREETING_BYTES_MAX = 4_096;
+/** The most messages in a frame, which is handled in one turn. A client's frame of `FRAME_BYTES` has fewer. */
+const FRAME_MESSAGES_MAX = 32_768;
+/** A message of an unauthenticated connection counts as this many, and one with a token to verify as 16 times more. */
+const UNAUTHENTICATED_WEIGHT = 32;
+const TOKEN_WEIGHT = 16 * UNAUTHENTICATED_WEIGHT;
 
 /** File descriptors that are reserved for the member: for its log, its state, snapshots, and other members. */
 export const NOT_FOR_CLIENTS = 56;
@@ -119,6 +133,7 @@ export class ClientListener {
   readonly #sessions = new Set<SocketSession>();
   /** All connections share the encoded events, because many clients watch the same key. */
   readonly #sharedEvents = new SharedEvents();
+  readonly #refusals: RefusalLog;
   #listener: Listener | undefined;
   #beat: Timer | undefined;
   #closed = false;
@@ -126,6 +141,7 @@ export class ClientListener {
   constructor(service: SocketHost, options: ClientListenerOptions) {
     this.#service = service;
     this.#o = options;
+    this.#refusals = new RefusalLog(service.log, service.clock);
     this.#limits = {
       maxMessageBytes: options.maxFrameBytes,
       maxCalls: options.maxCalls ?? 16_384,
@@ -146,10 +162,12 @@ export class ClientListener {
 
   /** Returns the address with the real port. Rejects with `ADDRESS_IN_USE` or `BAD_CONFIG`. */
   async listen(): Promise<string> {
-    const { network, url, allowedOrigins, maxFrameBytes, page, onRequest } = this.#o;
+    const { network, url, allowedOrigins, maxFrameBytes, page, onRequest, budget, http2 } = this.#o;
     const listener = await network.listen({
       url,
       maxFrameBytes,
+      budget,
+      http2,
       untrustedBytes: GREETING_BYTES_MAX,
       sparesDescriptors: NOT_FOR_CLIENTS,
       allowedOrigins,
@@ -184,8 +202,14 @@ export class ClientListener {
       return;
     }
     const guard = this.#o.page?.guard(connection);
-    const session = new SocketSession(connection, this.#service, this.#limits, this.#sharedEvents, guard, () =>
-      this.#sessions.delete(session),
+    const session = new SocketSession(
+      connection,
+      this.#service,
+      this.#limits,
+      this.#sharedEvents,
+      this.#refusals,
+      guard,
+      () => this.#sessions.delete(session),
     );
     this.#sessions.add(session);
   }
@@ -195,16 +219,19 @@ export class ClientListener {
 class OpenRequest implements Waiter<Response> {
   readonly number: number;
   readonly size: number;
+  /** The memory that the connection's account holds for this request. */
+  readonly cost: number;
   /**
    * Set only if the client can cancel this call, or if the request waits for other clients. A controller costs time.
    */
   readonly cancel: AbortController | undefined;
   readonly #session: SocketSession;
 
-  constructor(session: SocketSession, number: number, size: number, cancel: AbortController | undefined) {
+  constructor(session: SocketSession, number: number, size: number, cost: number, cancel: AbortController | undefined) {
     this.#session = session;
     this.number = number;
     this.size = size;
+    this.cost = cost;
     this.cancel = cancel;
   }
 
@@ -226,6 +253,8 @@ class SocketSession {
   readonly #service: SocketHost;
   readonly #limits: Limits;
   readonly #sharedEvents: SharedEvents;
+  readonly #account: MemoryAccount;
+  readonly #refusals: RefusalLog;
   readonly #guard: PageGuard | undefined;
   readonly #ended: () => void;
   #stamp!: Stamp;
@@ -242,6 +271,8 @@ class SocketSession {
   #isEarly = false;
   /** A frame is being read, so more requests may follow. */
   #isReading = false;
+  /** The weight of the messages so far in this frame. */
+  #frameWeight = 0;
   #silentBeats = 0;
   /** The user that the client has logged in as. */
   #identity: Identity;
@@ -254,10 +285,13 @@ class SocketSession {
     service: SocketHost,
     limits: Limits,
     sharedEvents: SharedEvents,
+    refusals: RefusalLog,
     guard: PageGuard | undefined,
     ended: () => void,
   ) {
     this.#guard = guard;
+    this.#refusals = refusals;
+    this.#account = connection.account ?? unlimitedAccount();
     this.#connection = connection;
     this.#identity = connection.certificateName === undefined ? NOBODY : { name: connection.certificateName };
     this.#service = service;
@@ -308,12 +342,13 @@ class SocketSession {
     if (this.#closed) return;
     if (this.#greeted) this.#silentBeats = 0;
     this.#isReading = true;
+    this.#frameWeight = 0;
     try {
       decodeFrame(frame, (message) => this.#onMessage(message));
     } catch (error) {
-      const why = messageOf(error);
-      this.#service.log.warn({ remote: this.#connection.remote, error: why }, "malformed frame from a client");
-      this.close(`malformed frame: ${why}`.slice(0, 100));
+      const message = `malformed frame: ${messageOf(error)}`.slice(0, 100);
+      this.#refusals.note(this.#connection.remote, new StoreError("INVALID_REQUEST", { message }), "this side");
+      this.close(message);
     } finally {
       this.#isReading = false;
     }
@@ -323,6 +358,9 @@ class SocketSession {
     // An earlier message of this frame may have ended the connection.
     if (this.#closed) return;
     const type = message[0];
+    if (!this.#account.isUnauthenticated) this.#frameWeight += 1;
+    else this.#frameWeight += type === FROM_CLIENT.login ? TOKEN_WEIGHT : UNAUTHENTICATED_WEIGHT;
+    if (this.#frameWeight > FRAME_MESSAGES_MAX) throw new RangeError("too many messages");
     if (!this.#greeted) {
       if (type !== FROM_CLIENT.hello) throw new RangeError("the first message is no hello");
       this.#onHello(message);
@@ -357,6 +395,7 @@ class SocketSession {
         if (message.length > LOGIN_BYTES_MAX) throw new RangeError("a malformed login");
         // With an invalid token, the next request fails.
         this.#identity = { token: decodeUtf8(message.subarray(1)) };
+        this.#noteLogin();
         return;
       case FROM_CLIENT.ping:
         if (message.length !== 1) throw new RangeError("a malformed ping");
@@ -374,6 +413,7 @@ class SocketSession {
   #onHello(message: Uint8Array): void {
     const version = decodeClientHello(message, 1);
     this.#connection.trust?.();
+    this.#noteLogin();
     const { begun } = this.#service;
     if (begun === undefined) this.#greet(version);
     else {
@@ -382,6 +422,20 @@ class SocketSession {
         if (!this.#closed && !this.#greeted) this.#greet(version);
       });
     }
+  }
+
+  get #isAuthenticated(): boolean {
+    return this.#service.isAuthenticated?.(this.#identity) !== false;
+  }
+
+  #noteLogin(): void {
+    if (this.#account.isUnauthenticated && this.#isAuthenticated) this.#account.authenticate();
+  }
+
+  /** Throws if the message is too large for a caller without a valid login. */
+  #checkSize({ length }: Uint8Array): void {
+    this.#noteLogin();
+    if (length > UNAUTHENTICATED_REQUEST_BYTES && !this.#isAuthenticated) throw unauthenticated(this.#identity);
   }
 
   #greet(version: number): void {
@@ -410,6 +464,7 @@ class SocketSession {
     const operation = (flags & HAS_OPERATION) === 0 ? undefined : readOperation(message);
     const { maxCalls, maxCallBytes, refuseBacklogBytes } = this.#limits;
     if (
+      !this.#account.hasRoom(REQUEST_OVERHEAD + message.length) ||
       this.#calls.size >= maxCalls ||
       this.#callBytes + message.length > maxCallBytes ||
       this.#backlog > refuseBacklogBytes
@@ -420,15 +475,17 @@ class SocketSession {
     const start = operation === undefined ? CALL_HEADER : CALL_HEADER + OPERATION_BYTES;
     let request: Request;
     try {
+      this.#checkSize(message);
       request = decodeRequest(message, start);
-      this.#guard?.(request, this.#identity);
+      this.#guard?.(request, this.#identity, this.#isAuthenticated);
     } catch (error) {
       this.#fail(call, error);
       return;
     }
     if (request.kind === "range" && this.#answerNow(call, request)) return;
     const cancel = (flags & CANCELLABLE) === 0 && !ruleOf(request, "waits") ? undefined : new AbortController();
-    const underWay = new OpenRequest(this, call, message.length, cancel);
+    const underWay = new OpenRequest(this, call, message.length, requestCost(request, message.length), cancel);
+    this.#account.hold(underWay.cost);
     this.#calls.set(call, underWay);
     this.#callBytes += underWay.size;
     const encoded = message.subarray(start);
@@ -436,7 +493,7 @@ class SocketSession {
     if (!this.#knowsLeader && this.#service.isWithoutLeader && ruleOf(request, "asksLeader")) {
       timeoutMs = Math.min(timeoutMs, CUT_OFF_MS);
     }
-    const options = { timeoutMs, signal: cancel?.signal, operation, encoded };
+    const options = { timeoutMs, signal: cancel?.signal, operation, encoded, remote: this.#connection.remote };
     this.#service.answer(request, options, this.#identity, underWay);
   }
 
@@ -456,7 +513,8 @@ class SocketSession {
     if (this.#calls.has(stream) || this.#flows.has(stream)) throw new RangeError("a call number that is in use");
     if ((flags & ~REQUIRE_LEADER) !== 0) throw new RangeError("unknown flag of a watch");
     if (windowBytes < 1 || windowBytes > WINDOW_BYTES_MAX) throw new RangeError("a window out of bounds");
-    if (this.#flows.size >= this.#limits.maxCalls) {
+    this.#noteLogin();
+    if (this.#flows.size >= this.#limits.maxCalls || !this.#account.hasRoom(REQUEST_OVERHEAD)) {
       this.#fail(stream, new StoreError("TOO_MANY_REQUESTS"));
       return;
     }
@@ -469,6 +527,7 @@ class SocketSession {
     const options = { requireLeader: (flags & REQUIRE_LEADER) !== 0, windowBytes };
     const flow: WatchFlow = new WatchFlow(
       {
+        account: this.#account,
         open: (outlet) => this.#service.watch(outlet, options, this.#identity),
         deliver: (response) => {
           const [bytes, shared] = this.#sharedEvents.encode(response, this.#stamp);
@@ -496,6 +555,7 @@ class SocketSession {
     if (flow === undefined) return;
     let request: WatchRequest;
     try {
+      this.#checkSize(message);
       request = decodeWatchRequest(message, 5);
     } catch (error) {
       this.#unwatch(stream);
@@ -525,7 +585,8 @@ class SocketSession {
   }
 
   /** Without a response, the call has failed with `error`. */
-  settle({ number, size, cancel }: OpenRequest, response: Response | undefined, error?: unknown): void {
+  settle({ number, size, cost, cancel }: OpenRequest, response: Response | undefined, error?: unknown): void {
+    this.#account.hold(-cost);
     if (this.#closed) return;
     this.#calls.delete(number);
     this.#callBytes -= size;
@@ -553,7 +614,9 @@ class SocketSession {
       this.#fail(call, error);
       return;
     }
-    this.#answer(FROM_SERVER.answer, call, bytes);
+    if (bytes.length > REQUEST_OVERHEAD && isRead(response.result) && !this.#account.hasRoom(bytes.length)) {
+      this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
+    } else this.#answer(FROM_SERVER.answer, call, bytes);
   }
 
   #fail(call: number, error: unknown): void {

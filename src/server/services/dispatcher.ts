@@ -55,7 +55,7 @@ export class Dispatcher {
   /** Like `handle`, but without a promise. */
   answer(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
-      const { timeoutMs, signal, operation, encoded } = options;
+      const { timeoutMs, signal, operation, encoded, remote } = options;
       signal?.throwIfAborted();
       if (this.#replica.isLearner && !ruleOf(request, "byLearner")) throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
       const handler = this.#handlers.get(request.kind);
@@ -78,6 +78,7 @@ export class Dispatcher {
         signal,
         operation,
         encoded,
+        remote,
         deadline,
         callerDeadline: now + timeoutMs,
         user: admitted,

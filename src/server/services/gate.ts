@@ -39,10 +39,13 @@ export class AccessGate {
   async admitLate(request: Request, identity: Identity, refusal: StoreError, deadline: number): Promise<number> {
     this.#checkForm(request);
     if (ruleOf(request, "byLearner")) throw refusal;
-    await this.#replica.linearizable(deadline).catch((error: unknown) => {
-      // The error of the read may name members, and a caller without a login must not learn these.
-      throw refusal.code === "UNAUTHENTICATED" ? refusal : error;
-    });
+    if (refusal.code !== "UNAUTHENTICATED") await this.#replica.linearizable(deadline);
+    else {
+      await this.#logins.linearizableForUnauthenticated(deadline).catch(() => {
+        // The error of the read may name members, and a caller without a login must not learn these.
+        throw refusal;
+      });
+    }
     return this.#logins.admit(request, identity);
   }
 

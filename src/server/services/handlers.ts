@@ -1,4 +1,5 @@
 /** Code for the handlers of all requests: they propose a command, or read in slices, and answer. */
+
 import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
 import { type ErrorCode, FAILURES, malformedRequest, StoreError } from "../../base/errors.ts";
@@ -11,10 +12,9 @@ import { Header, type Member, type ResponseHeader } from "../../protocol/key-val
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import { missingMajority } from "./majority.ts";
-
-/** How many keys a read visits before other requests get a turn: about a millisecond's work. */
-export const READ_STEPS_PER_TURN = 1_000;
+import { ReadScheduler, type Steps } from "./read-scheduler.ts";
 
 /** Errors that a missing majority can cause. */
 const LEADERLESS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -49,20 +49,15 @@ type AsSentKind = (typeof AS_SENT)[number];
  */
 export type Handlers = HandlersOf<Exclude<Request["kind"], AsSentKind>> & Partial<HandlersOf<AsSentKind>>;
 
-interface Steps<R> {
-  step(budget: number): R | undefined;
-  close(): void;
-}
-
 export class Answers {
   readonly #replica: Replica;
-  readonly #clock: Clock;
+  readonly #reads: ReadScheduler;
   /** Between two writes, all answers have the same header. */
   #header: ResponseHeader | undefined;
 
-  constructor(replica: Replica, clock: Clock) {
+  constructor(replica: Replica, clock: Clock, budget: MemoryBudget) {
     this.#replica = replica;
-    this.#clock = clock;
+    this.#reads = new ReadScheduler(clock, budget);
   }
 
   /** The header's revision is `at`. Default: the result's revision, or else the current one. */
@@ -133,22 +128,8 @@ export class Answers {
   }
 
   /** Reads in slices, so that the event loop can go on. `prepare` returns the number of steps for the next slice. */
-  async inSlices<R>(
-    steps: Steps<R>,
-    { callerDeadline, signal }: ReadCall,
-    prepare?: () => Promise<number>,
-  ): Promise<R> {
-    try {
-      for (;;) {
-        const result = steps.step(prepare === undefined ? READ_STEPS_PER_TURN : await prepare());
-        if (result !== undefined) return result;
-        if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
-        if (this.#clock.now() >= callerDeadline) throw new StoreError("TIMEOUT");
-        await new Promise<void>((resolve) => this.#clock.defer(resolve));
-      }
-    } finally {
-      steps.close();
-    }
+  inSlices<R>(steps: Steps<R>, call: ReadCall, prepare?: () => Promise<number>): Promise<R> {
+    return this.#reads.run(steps, call, prepare);
   }
 }
 

@@ -2,17 +2,19 @@
  * Finds the user behind an identity, and checks passwords. Hashing is slow, so the member remembers the last right
  * password of each user. Otherwise programs that log in for each command would keep a processor busy.
  */
+
 import { readToken, signToken, type TokenContent } from "../../auth/tokens.ts";
 import { encodeUtf8, equalBytes, toHex } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { User } from "../../machine/user-records.ts";
 import type { Clock } from "../../platform/clock.ts";
-import { PASSWORD_BYTES_MAX, type Passwords } from "../../platform/passwords.ts";
+import { PASSWORD_BYTES_MAX, PASSWORDS_WAITING_MAX, type Passwords } from "../../platform/passwords.ts";
 import type { Random } from "../../platform/random.ts";
 import type { World } from "../../platform/world.ts";
 import { type Identity, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
+import { hostOf } from "../../transport/address-queue.ts";
 
 export interface LoginsOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly replica: Replica;
@@ -36,6 +38,12 @@ const NEVER = Number.MAX_SAFE_INTEGER;
  * Matches no password. It is checked for unknown names, so that the time of an answer does not tell which names exist.
  */
 const NO_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
+/** The most requests of unauthenticated callers that wait for a linearizable read. */
+const UNAUTHENTICATED_READS_MAX = 256;
+/** Logins over sockets may fill three quarters of the queue of passwords. The rest is for changes of users. */
+const HASHES_MAX = (3 * PASSWORDS_WAITING_MAX) / 4;
+/** The most password checks for one address, so that a flood from one machine does not lock out the others. */
+const HASHES_PER_ADDRESS_MAX = 16;
 
 interface Fitted {
   readonly passwordNumber: number;
@@ -51,6 +59,11 @@ export class Logins {
   readonly #fitted = new Map<number, Fitted>();
   /** Hashes under way. After a restart, all connections of a program log in at once, and share one hash. */
   readonly #fitting = new Map<string, Promise<boolean>>();
+  /** The address of each password check in `#fitting` that came over a socket. */
+  readonly #addresses = new Map<string, string>();
+  /** Tokens that were just found invalid. A frame may have many requests, and a signature is slow to verify. */
+  readonly #invalid = new Set<string>();
+  #unauthenticatedReads = 0;
   readonly #ownKey: Uint8Array;
   /** Logins refused since the start. */
   failed: number = 0;
@@ -67,6 +80,27 @@ export class Logins {
     const refusal = this.#o.replica.machine.access.refusal(user, request);
     if (refusal !== undefined) throw refusal;
     return user;
+  }
+
+  /** True for every caller while authentication is disabled. */
+  isAuthenticated(identity: Identity): boolean {
+    if (!this.#o.replica.machine.users.isOn) return true;
+    try {
+      return this.userOf(identity) !== NOBODY;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Like `Replica.linearizable`, but unauthenticated callers get only a small share of the reads that may wait. */
+  async linearizableForUnauthenticated(deadline: number): Promise<void> {
+    if (this.#unauthenticatedReads >= UNAUTHENTICATED_READS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    this.#unauthenticatedReads += 1;
+    try {
+      await this.#o.replica.linearizable(deadline);
+    } finally {
+      this.#unauthenticatedReads -= 1;
+    }
   }
 
   nameOf(identity: Identity): string | undefined {
@@ -104,11 +138,14 @@ export class Logins {
   #read(token: string): Login | undefined {
     const { signingKey } = this.#o.replica.machine.users;
     if (this.#signingKey !== signingKey || this.#tokens.size >= TOKENS_MAX) this.#tokens.clear();
+    if (this.#signingKey !== signingKey) this.#invalid.clear();
     this.#signingKey = signingKey;
     let login = this.#tokens.get(token);
     if (login === undefined) {
+      if (this.#invalid.has(token)) return undefined;
       login = readToken(token, this.#signer) ?? this.#readJwt(token);
       if (login !== undefined) this.#tokens.set(token, login);
+      else if (this.#invalid.add(token).size === 1) void Promise.resolve().then(() => this.#invalid.clear());
     }
     return login;
   }
@@ -125,14 +162,17 @@ export class Logins {
    * Administrators must be able to log in when the quorum is lost. So this member first looks at the users that it
    * knows: a token for an outdated password is refused later.
    */
-  async login(name: string, password: string, deadline: number): Promise<string> {
+  async login(name: string, password: string, deadline: number, remote?: string): Promise<string> {
     const { replica } = this.#o;
     for (;;) {
       const known = replica.machine.users.permissions;
       try {
-        return await this.#login(name, password);
+        return await this.#login(name, password, remote);
       } catch (error) {
-        await replica.linearizable(deadline);
+        if (StoreError.is(error, "TOO_MANY_REQUESTS")) throw error;
+        await (replica.machine.users.isOn
+          ? this.linearizableForUnauthenticated(deadline)
+          : replica.linearizable(deadline));
         // If the users have changed, try again.
         if (replica.machine.users.permissions !== known) continue;
         if (StoreError.is(error, "UNAUTHENTICATED")) this.failed += 1;
@@ -141,12 +181,12 @@ export class Logins {
     }
   }
 
-  async #login(name: string, password: string): Promise<string> {
+  async #login(name: string, password: string, remote: string | undefined): Promise<string> {
     const { replica } = this.#o;
     if (!replica.machine.users.isOn) throw new StoreError("AUTH_NOT_ENABLED");
     const user = replica.machine.users.user(name);
     if (user !== undefined && user.hash === undefined) throw loginFailed(NO_PASSWORD);
-    if (!(await this.#fits(user, password)) || user === undefined) throw loginFailed();
+    if (!(await this.#fits(user, password, remote)) || user === undefined) throw loginFailed();
     // The user may have changed while the password was hashed.
     const { users } = replica.machine;
     const now = users.withNumber(user.number);
@@ -156,7 +196,7 @@ export class Logins {
     return signToken({ ...user, expiresAt }, this.#signer);
   }
 
-  async #fits(user: User | undefined, password: string): Promise<boolean> {
+  async #fits(user: User | undefined, password: string, remote: string | undefined): Promise<boolean> {
     const { hmac, passwords } = this.#o;
     const bytes = encodeUtf8(password);
     if (bytes.length > PASSWORD_BYTES_MAX) return false;
@@ -165,12 +205,22 @@ export class Logins {
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
       return true;
     const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
+    if (remote !== undefined && !this.#fitting.has(name)) this.#admitHash(name, hostOf(remote));
     const fitting = this.#fitting.get(name) ?? passwords.fits(password, user?.hash || NO_HASH);
     this.#fitting.set(name, fitting);
-    const fits = await fitting.finally(() => this.#fitting.delete(name));
+    const fits = await fitting.finally(() => {
+      this.#fitting.delete(name);
+      this.#addresses.delete(name);
+    });
     if (!fits || user === undefined) return false;
     this.#fitted.set(user.number, { passwordNumber: user.passwordNumber, proof });
     return true;
+  }
+
+  #admitHash(name: string, address: string): void {
+    const same = [...this.#addresses.values()].filter((each) => each === address).length;
+    if (this.#addresses.size >= HASHES_MAX || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    this.#addresses.set(name, address);
   }
 
   get #signer(): Parameters<typeof signToken>[1] {

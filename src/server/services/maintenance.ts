@@ -1,11 +1,13 @@
 /** The requests of operators: status, alarms, a hash of the keys, a copy of the state. */
+
 import { malformedRequest } from "../../base/errors.ts";
 import { EVERY_MEMBER } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { AlarmRequest, VitalsRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, Response, VitalsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { type Answers, type Call, type Handlers, READ_STEPS_PER_TURN, type ReadCall } from "./handlers.ts";
+import type { Answers, Call, Handlers, ReadCall } from "./handlers.ts";
+import { READ_STEPS_PER_TURN } from "./read-scheduler.ts";
 import type { SnapshotSessions } from "./snapshot-sessions.ts";
 import type { MemberStatus } from "./status.ts";
 

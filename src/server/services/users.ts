@@ -1,10 +1,12 @@
 /** Requests about users, roles and permissions. Passwords are hashed here, so the log never has one. */
+
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { UsersCommand } from "../../machine/command.ts";
 import type { Logger } from "../../platform/log.ts";
 import { PASSWORD_BYTES_MAX, type Passwords } from "../../platform/passwords.ts";
 import type { Random } from "../../platform/random.ts";
+import { NOBODY } from "../../protocol/identity.ts";
 import { type Permission, ROOT } from "../../protocol/permission.ts";
 import { spanOf } from "../../protocol/range.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
@@ -37,12 +39,14 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     return replica.machine.users;
   };
   return {
-    authStatus: async (_, call) => {
-      const { isOn, revision } = await users(call);
+    authStatus: async (_, { user, deadline }) => {
+      const isUnauthenticated = user === NOBODY && replica.machine.users.isOn;
+      await (isUnauthenticated ? logins.linearizableForUnauthenticated(deadline) : replica.linearizable(deadline));
+      const { isOn, revision } = replica.machine.users;
       return answers.answer({ kind: "authStatus", enabled: isOn, authRevision: revision });
     },
-    authenticate: async ({ name, password }, { deadline }) =>
-      answers.answer({ kind: "authenticate", token: await logins.login(name, password, deadline) }),
+    authenticate: async ({ name, password }, { deadline, remote }) =>
+      answers.answer({ kind: "authenticate", token: await logins.login(name, password, deadline, remote) }),
     authEnable: (_, call) => change({ kind: "authEnable", signingKey: random.bytes(32) }, call),
     authDisable: (_, call) => change({ kind: "authDisable" }, call),
 

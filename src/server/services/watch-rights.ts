@@ -56,10 +56,13 @@ export class WatchRights {
       create();
       return;
     }
-    const { replica, clock, requestTimeoutMs } = this.#o;
+    const { replica, logins, clock, requestTimeoutMs } = this.#o;
+    const deadline = clock.now() + requestTimeoutMs;
     this.#waiting = [];
-    replica
-      .linearizable(clock.now() + requestTimeoutMs)
+    (logins.isAuthenticated(this.#identity)
+      ? replica.linearizable(deadline)
+      : logins.linearizableForUnauthenticated(deadline)
+    )
       .catch(() => {})
       .then(() => {
         const refusal = this.#refusal(request);
@@ -71,6 +74,11 @@ export class WatchRights {
         // If one of these requests must wait for a right too, the rest wait after it.
         (this.#waiting as (() => void)[] | undefined)?.push(...waiting);
       });
+  }
+
+  /** Drops the requests that wait. */
+  close(): void {
+    this.#waiting?.splice(0);
   }
 
   /** Ends the watchers whose keys the client may no longer read. Returns an error if the client must log in. */

@@ -8,7 +8,7 @@ import type { Machine } from "../../machine/machine.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import type { ServedWatch, WatchOutlet, WatchStreamOptions } from "../../protocol/channel.ts";
-import type { Identity } from "../../protocol/identity.ts";
+import { type Identity, unauthenticated } from "../../protocol/identity.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
 import type { Part } from "../../replica/parts.ts";
@@ -23,6 +23,8 @@ import { WatchRights } from "./watch-rights.ts";
  * timeout apart. If streams ended sooner, thousands of clients would be refused again and again during each election.
  */
 const LOOKS_WITHOUT_LEADER = 3;
+/** Unauthenticated callers get a sixteenth of the streams, and at most this many. They never get a watcher. */
+const UNAUTHENTICATED_STREAMS_MAX = 256;
 
 /**
  * The retention is divided into this many periods. A watcher that got nothing for a whole period gets a progress
@@ -64,6 +66,8 @@ export class Watches implements Part {
   readonly #o: WatchesOptions;
   readonly #hub: WatchHub;
   readonly #open = new Set<OpenStream>();
+  /** The open streams whose callers had no valid login when they opened them. */
+  readonly #unauthenticated = new Set<OpenStream>();
   #timer: Timer | undefined;
   /** All watchers of a change get the same header. */
   #header: ResponseHeader | undefined;
@@ -132,14 +136,10 @@ export class Watches implements Part {
     { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
     identity: Identity,
   ): ServedWatch {
-    const { clock, replica } = this.#o;
-    let refused: StoreError | undefined;
-    if (replica.isLearner) refused = new StoreError("NOT_SUPPORTED_FOR_LEARNER");
-    else if (requireLeader && this.isWithoutLeader) refused = new StoreError("NO_LEADER");
-    else if (this.#open.size >= this.#o.maxWatchers) refused = this.#tooMany();
-    if (refused !== undefined) {
-      const error = refused;
-      clock.defer(() => outlet.ended(error));
+    const isAuthenticated = this.#o.logins.isAuthenticated(identity);
+    const refusal = this.#refusal(requireLeader, identity, isAuthenticated);
+    if (refusal !== undefined) {
+      this.#o.clock.defer(() => outlet.ended(refusal));
       return { request() {}, resume() {}, close() {} };
     }
     const sink: WatchSink = {
@@ -165,6 +165,8 @@ export class Watches implements Part {
     let observer: Pick<ServedWatch, "resume" | "close"> | undefined;
     const close = (): void => {
       this.#open.delete(open);
+      this.#unauthenticated.delete(open);
+      rights.close();
       stream.close();
       observer?.close();
     };
@@ -182,6 +184,7 @@ export class Watches implements Part {
       },
     };
     this.#open.add(open);
+    if (!isAuthenticated) this.#unauthenticated.add(open);
     const take = (request: WatchRequest | ObserveRequest): void => {
       if (request.kind === "cancel") stream.cancel(request.watchId);
       else if (request.kind === "progress") stream.progress(asEtcd);
@@ -202,6 +205,16 @@ export class Watches implements Part {
       },
       close,
     };
+  }
+
+  #refusal(requireLeader: boolean, identity: Identity, isAuthenticated: boolean): StoreError | undefined {
+    const { replica, maxWatchers } = this.#o;
+    if (replica.isLearner) return new StoreError("NOT_SUPPORTED_FOR_LEARNER");
+    if (requireLeader && this.isWithoutLeader) return new StoreError("NO_LEADER");
+    if (!isAuthenticated && this.#unauthenticated.size >= Math.min(UNAUTHENTICATED_STREAMS_MAX, maxWatchers >> 4)) {
+      return unauthenticated(identity);
+    }
+    return this.#open.size >= maxWatchers ? this.#tooMany() : undefined;
   }
 
   #observe(

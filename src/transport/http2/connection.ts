@@ -2,8 +2,10 @@
  * The server's side of one HTTP/2 connection (RFC 9113). It turns received bytes into exchanges, and their answers into
  * bytes to send. The caller owns the socket and the clock.
  */
+
 import { concatBytes, get32 } from "../../base/bytes.ts";
 import type { HttpExchange } from "../exchange.ts";
+import { BufferGauge, type MemoryAccount, unlimitedAccount } from "../memory-budget.ts";
 import { BACKLOG_BYTES_MAX } from "../network.ts";
 import {
   CODE,
@@ -35,6 +37,8 @@ export interface Http2Options {
   readonly onOutput: (isAll: boolean) => void;
   /** The most bytes of answers that may wait. Default `BACKLOG_BYTES_MAX`. */
   readonly backlogBytes?: number;
+  /** Pays for open streams and for everything that waits to be sent. Default: no limit. */
+  readonly account?: MemoryAccount;
 }
 
 /** The window of all requests together. It limits the memory for data that handlers have not consumed. */
@@ -42,27 +46,37 @@ const WINDOW_BYTES = 16 << 20;
 /** The window of a new connection, which the protocol defines. */
 const FIRST_WINDOW_BYTES = 65_535;
 const WINDOW_BYTES_MAX = 2 ** 31 - 1;
-/** The most open streams. */
-const STREAMS_MAX = 16_384;
+/**
+ * The memory of an open stream and its handler, besides the headers. Only the memory budget limits the number of
+ * streams. If the settings named a limit, a client that reached it would wait for ever, and get no error.
+ */
+const STREAM_OVERHEAD = 2_048;
+/** The memory of a waiting reply, or of a part of a header block, besides its own bytes. */
+const FRAME_OVERHEAD = 256;
 /** The largest headers of a request, as in Node.js for HTTP/1.1. */
 const HEADER_BYTES_MAX = 16 << 10;
 /** The largest block of compressed headers. Even the headers of a refused request must be decoded. */
 const BLOCK_BYTES_MAX = 64 << 10;
-const OPEN_HEADER_BYTES_MAX = 16 << 20;
-/** The most frames that cause no useful work, such as pings, between two calls of `beat`. */
+/**
+ * The most frames that cause no useful work, such as pings, between two calls of `beat`. Each DATA frame of a response
+ * allows one more, because gRPC for Go sends a ping after each response.
+ */
 const IDLE_FRAMES_MAX = 10_000;
-/** New settings count as this many of these frames, because they change every stream. */
+/** New settings count as this many of these frames, because clients rarely need them. */
 const SETTINGS_COST = 100;
 /** The most replies, for example to pings, that wait for a client that reads nothing. */
 const REPLIES_MAX = 10_000;
 /** In beats (seconds): the longest wait for a client's first settings. */
 const GREETING_BEATS = 10;
-/** After 30 silent beats the member sends a ping. After 50 it ends the connection. */
+/** After this many silent beats the member sends a ping, so that proxies keep the connection. */
 const PING_BEATS = 30;
-const SILENCE_BEATS = 50;
+/**
+ * A client may be busy, and not read its socket for long. So the connection ends only after two hours and 20 seconds,
+ * as in etcd. TCP keep-alive finds dead machines sooner.
+ */
+const SILENCE_BEATS = 7_220;
 
 const START = settingsFrame([
-  [SETTING.streams, STREAMS_MAX],
   [SETTING.windowBytes, STREAM_WINDOW_BYTES],
   [SETTING.headerBytes, HEADER_BYTES_MAX],
 ]);
@@ -89,14 +103,16 @@ interface HeaderBlock {
 }
 
 export class Http2Connection implements StreamOwner {
+  readonly account: MemoryAccount;
   readonly #o: Http2Options;
+  /** Charges the replies and the incomplete frames. */
+  readonly #gauge: BufferGauge;
   readonly #backlogBytes: number;
   readonly #decoder = new HpackDecoder();
   readonly #encoder = new HpackEncoder();
   readonly #streams = new Map<number, Http2Stream>();
   readonly #fates = new Uint8Array(FATES);
   #lastId = 0;
-  #openHeaderBytes = 0;
   /** How many complete requests have no complete answer yet. */
   #unanswered = 0;
 
@@ -116,6 +132,10 @@ export class Http2Connection implements StreamOwner {
   #window = FIRST_WINDOW_BYTES;
   /** Bytes that this side may send on a new stream at first. */
   #streamWindow = FIRST_WINDOW_BYTES;
+  /** `#streamWindow` has grown, and `#wakeStreams` has not run yet. */
+  #hasGrown = false;
+  /** How many streams `#wakeStreams` may visit. Each received byte pays for one. */
+  #visits = 0;
   #replies: Uint8Array[] = [START, FULL_WINDOW];
   /** Streams with something new to send go first, so that a watch's event need not wait for a large answer. */
   readonly #fresh = new Set<Http2Stream>();
@@ -130,6 +150,8 @@ export class Http2Connection implements StreamOwner {
 
   constructor(options: Http2Options) {
     this.#o = options;
+    this.account = options.account ?? unlimitedAccount();
+    this.#gauge = new BufferGauge(this.account);
     this.#backlogBytes = options.backlogBytes ?? BACKLOG_BYTES_MAX;
   }
 
@@ -154,6 +176,17 @@ export class Http2Connection implements StreamOwner {
         this.#partialBytes = 0;
       }
     }
+    this.#visits = Math.min(this.#visits + bytes.length, 4 * this.#streams.size);
+    if (this.#hasGrown && this.#visits >= this.#streams.size) {
+      this.#visits -= this.#streams.size;
+      this.#wakeStreams();
+    }
+    this.#measure();
+  }
+
+  #measure(): void {
+    const block = this.#block === undefined ? 0 : this.#block.bytes + this.#block.parts.length * FRAME_OVERHEAD;
+    this.#gauge.set(this.#replies.length * FRAME_OVERHEAD + (this.#partial?.length ?? 0) + block);
   }
 
   /** Returns how many bytes it took. */
@@ -313,10 +346,6 @@ export class Http2Connection implements StreamOwner {
       this.#resetId(id, size > HEADER_BYTES_MAX ? CODE.calm : CODE.protocol);
       return;
     }
-    if (this.#streams.size >= STREAMS_MAX || this.#openHeaderBytes + size > OPEN_HEADER_BYTES_MAX) {
-      this.#resetId(id, CODE.refusedStream);
-      return;
-    }
     const { method, path, headers, contentLength } = head;
     const request = {
       version: "2",
@@ -326,10 +355,10 @@ export class Http2Connection implements StreamOwner {
       remote: this.#o.remote,
       certificateName: this.#o.certificateName,
     } as const;
-    const stream = new Http2Stream(this, id, request, size, this.#streamWindow);
+    const stream = new Http2Stream(this, id, request, size);
     stream.missingBytes = contentLength;
     this.#streams.set(id, stream);
-    this.#openHeaderBytes += size;
+    this.account.buffer(size + STREAM_OVERHEAD);
     this.#guarded(stream, () => this.#o.onRequest(stream));
     if (endStream) this.#onWhole(stream);
   }
@@ -413,10 +442,20 @@ export class Http2Connection implements StreamOwner {
   }
 
   #resize(window: number): void {
-    const change = window - this.#streamWindow;
+    this.#hasGrown ||= window > this.#streamWindow;
     this.#streamWindow = window;
     if (window > WINDOW_BYTES_MAX) this.fail(CODE.flowControl, "a window that is too large");
-    for (const stream of this.#streams.values()) if (!this.isOver) this.#widen(stream, change);
+  }
+
+  /** Visits every stream. A client that changes its settings more often than it pays for waits until the next beat. */
+  #wakeStreams(): void {
+    this.#hasGrown = false;
+    for (const stream of this.#streams.values()) if (!this.isOver) this.#widen(stream, 0);
+  }
+
+  /** Bytes that this side may still send on the stream. */
+  #windowOf(stream: Http2Stream): number {
+    return this.#streamWindow + stream.windowChange;
   }
 
   #onWindow(bytes: number, id: number): void {
@@ -426,7 +465,7 @@ export class Http2Connection implements StreamOwner {
     } else if (id !== 0) {
       if (stream === undefined) return;
       if (bytes === 0) this.#reset(stream, CODE.protocol);
-      else if (stream.window + bytes > WINDOW_BYTES_MAX) this.#reset(stream, CODE.flowControl);
+      else if (this.#windowOf(stream) + bytes > WINDOW_BYTES_MAX) this.#reset(stream, CODE.flowControl);
       else this.#widen(stream, bytes);
     } else if (bytes === 0) {
       this.fail(CODE.protocol, "a window update of zero");
@@ -439,9 +478,9 @@ export class Http2Connection implements StreamOwner {
   }
 
   #widen(stream: Http2Stream, bytes: number): void {
-    stream.window += bytes;
-    if (stream.window > WINDOW_BYTES_MAX) this.fail(CODE.flowControl, "a window that is too large");
-    if (stream.bufferedBytes === 0 || stream.window <= 0) return;
+    stream.windowChange += bytes;
+    if (this.#windowOf(stream) > WINDOW_BYTES_MAX) this.fail(CODE.flowControl, "a window that is too large");
+    if (stream.bufferedBytes === 0 || this.#windowOf(stream) <= 0) return;
     this.#long.add(stream);
     this.#o.onOutput(false);
   }
@@ -559,8 +598,9 @@ export class Http2Connection implements StreamOwner {
 
   #remove(stream: Http2Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    this.#openHeaderBytes -= stream.headerBytes;
+    this.account.buffer(-stream.headerBytes - STREAM_OVERHEAD);
     this.#queuedBytes -= stream.bufferedBytes;
+    stream.discard();
     this.#fresh.delete(stream);
     this.#long.delete(stream);
     this.#giveBack(stream.heldBytes);
@@ -596,6 +636,7 @@ export class Http2Connection implements StreamOwner {
       this.#put(stream, sent);
     }
     const chunks = writer.take();
+    this.#measure();
     for (const stream of sent) this.#guarded(stream, () => stream.onWritable());
     return chunks;
   }
@@ -603,7 +644,7 @@ export class Http2Connection implements StreamOwner {
   /** Writes at most one frame of the stream's body. Then it is another stream's turn. */
   #put(stream: Http2Stream, sent: Http2Stream[]): void {
     const { id, head, trailers, isFinished } = stream;
-    const size = Math.max(0, Math.min(stream.bufferedBytes, FRAME_BYTES_MAX, stream.window, this.#window));
+    const size = Math.max(0, Math.min(stream.bufferedBytes, FRAME_BYTES_MAX, this.#windowOf(stream), this.#window));
     const isLast = isFinished && size === stream.bufferedBytes;
     if (head !== undefined) {
       stream.head = undefined;
@@ -617,14 +658,15 @@ export class Http2Connection implements StreamOwner {
     if (size > 0 || (isLast && trailers === undefined)) {
       writer.frame(size, TYPE.data, isLast && trailers === undefined ? FLAG.endStream : 0, id);
       stream.take(size, (piece) => writer.bytes(piece));
-      stream.window -= size;
+      stream.windowChange -= size;
       this.#window -= size;
       this.#queuedBytes -= size;
+      if (this.#idleFrames > 0) this.#idleFrames -= 1;
     }
     if (isLast) {
       if (trailers !== undefined) writer.headers(id, this.#encoder.encode(undefined, trailers), true);
       this.#sent(stream);
-    } else if (stream.bufferedBytes > 0 && stream.window > 0) {
+    } else if (stream.bufferedBytes > 0 && this.#windowOf(stream) > 0) {
       this.#long.add(stream);
     }
     if (stream.hasNewRoom) sent.push(stream);
@@ -643,6 +685,7 @@ export class Http2Connection implements StreamOwner {
   beat(): void {
     this.#idleFrames = 0;
     this.#silentBeats += 1;
+    if (this.#hasGrown) this.#wakeStreams();
     if (!this.#hasSettings && this.#silentBeats > GREETING_BEATS) this.fail(CODE.protocol, "no greeting in time");
     else if (this.#silentBeats === PING_BEATS) this.#reply(PING);
     else if (this.#silentBeats > SILENCE_BEATS) this.fail(CODE.none, "no answer to a ping");

@@ -81,7 +81,7 @@ export function goAwayFrame(lastId: number, code: number, reason: string): Uint8
   return frame;
 }
 
-const SLAB_BYTES = 64 << 10;
+export const SLAB_BYTES: number = 64 << 10;
 /** Pieces up to this size are copied into one buffer, the slab. That costs less than to send them separately. */
 const COPY_BYTES_MAX = 4 << 10;
 

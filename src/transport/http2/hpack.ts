@@ -18,6 +18,7 @@ export interface HeaderField {
   readonly size: number;
   /** Whether HTTP/2 allows the name and the value. Stored, because a field in a table is used many times. */
   readonly isValid: boolean;
+  readonly hasValidName: boolean;
 }
 
 /** The protocol's default size of a table. */
@@ -40,9 +41,9 @@ const STATIC: readonly HeaderField[] = (
     return fieldOf(name, value.join(" "));
   });
 
-function fieldOf(name: string, value: string): HeaderField {
-  const isValid = /^:?[!#-'*+\-.0-9^-z|~]+$/.test(name) && !/^[ \t]|[\0\r\n]|[ \t]$/.test(value);
-  return { name, value, size: name.length + value.length + FIELD_BYTES, isValid };
+function fieldOf(name: string, value: string, hasValidName = /^:?[!#-'*+\-.0-9^-z|~]+$/.test(name)): HeaderField {
+  const isValid = hasValidName && !/^[ \t]|[\0\r\n]|[ \t]$/.test(value);
+  return { name, value, size: name.length + value.length + FIELD_BYTES, isValid, hasValidName };
 }
 
 /**
@@ -160,8 +161,10 @@ export class HpackDecoder {
 
   #literal(prefixBits: number): HeaderField {
     const index = this.#integer(prefixBits);
-    const name = index === 0 ? this.#text() : this.#field(index).name;
-    return fieldOf(name, this.#text());
+    if (index === 0) return fieldOf(this.#text(), this.#text());
+    // One byte may stand for a name of 4 KiB, so do not check that name again.
+    const { name, hasValidName } = this.#field(index);
+    return fieldOf(name, this.#text(), hasValidName);
   }
 
   #text(): string {

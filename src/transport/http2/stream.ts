@@ -1,5 +1,7 @@
 /** One request and its answer over HTTP/2. */
+import { EMPTY } from "../../base/bytes.ts";
 import type { Headers, HttpExchange, HttpRequest } from "../exchange.ts";
+import type { MemoryAccount } from "../memory-budget.ts";
 import { CODE } from "./frames.ts";
 
 /** The window for a request's body. Requests of the usual size fit into it. */
@@ -18,6 +20,7 @@ export interface StreamOwner {
   consumed(stream: Http2Stream, bytes: number): void;
   /** See `HttpExchange`. */
   readonly roomBytes: number;
+  readonly account: MemoryAccount;
 }
 
 export class Http2Stream implements HttpExchange {
@@ -39,14 +42,20 @@ export class Http2Stream implements HttpExchange {
   /** Bytes consumed since the last window update. */
   owedBytes = 0;
 
-  /** Bytes that this side may still send. */
-  window: number;
+  /**
+   * Window updates minus bytes sent. The stream's window is this plus the connection's initial window, so new settings
+   * need not change each stream.
+   */
+  windowChange = 0;
   head: { readonly status: number; readonly headers: Headers } | undefined;
   trailers: Headers | undefined;
   bufferedBytes = 0;
   #hasResponded = false;
   #wasFull = false;
-  readonly #pieces: Uint8Array[] = [];
+  #pieces: Uint8Array[] = [];
+  /** Pieces before this index were sent. `shift` would take time for each piece that waits. */
+  #first = 0;
+  readonly #pieceOverhead: number;
   /** Bytes of the first piece that were sent. */
   #sentBytes = 0;
 
@@ -55,16 +64,20 @@ export class Http2Stream implements HttpExchange {
   onAbort: () => void = ignore;
   onWritable: () => void = ignore;
 
-  constructor(owner: StreamOwner, id: number, request: HttpRequest, headerBytes: number, window: number) {
+  constructor(owner: StreamOwner, id: number, request: HttpRequest, headerBytes: number) {
     this.#owner = owner;
+    this.#pieceOverhead = owner.account.chunkOverhead;
     this.id = id;
     this.request = request;
     this.headerBytes = headerBytes;
-    this.window = window;
   }
 
   get writable(): boolean {
     return !this.isFinished && this.bufferedBytes < QUEUE_BYTES;
+  }
+
+  get account(): MemoryAccount {
+    return this.#owner.account;
   }
 
   get roomBytes(): number {
@@ -86,6 +99,7 @@ export class Http2Stream implements HttpExchange {
     if (this.isFinished || bytes.length === 0) return;
     this.respond(200, {});
     this.#pieces.push(bytes);
+    this.account.buffer(bytes.length + this.#pieceOverhead);
     this.bufferedBytes += bytes.length;
     this.#wasFull ||= this.bufferedBytes >= QUEUE_BYTES;
     this.#owner.changed(this, bytes.length);
@@ -109,7 +123,7 @@ export class Http2Stream implements HttpExchange {
   take(bytes: number, put: (piece: Uint8Array) => void): void {
     this.bufferedBytes -= bytes;
     while (bytes > 0) {
-      const piece = this.#pieces[0]!;
+      const piece = this.#pieces[this.#first]!;
       const rest = piece.length - this.#sentBytes;
       if (rest > bytes) {
         put(piece.subarray(this.#sentBytes, this.#sentBytes + bytes));
@@ -117,10 +131,20 @@ export class Http2Stream implements HttpExchange {
         return;
       }
       put(this.#sentBytes === 0 ? piece : piece.subarray(this.#sentBytes));
-      this.#pieces.shift();
+      // A piece stays in memory until its last byte is sent.
+      this.account.buffer(-piece.length - this.#pieceOverhead);
+      this.#pieces[this.#first++] = EMPTY;
       this.#sentBytes = 0;
       bytes -= rest;
+      if (2 * this.#first < this.#pieces.length) continue;
+      this.#pieces = this.#pieces.slice(this.#first);
+      this.#first = 0;
     }
+  }
+
+  /** Drops the bytes that wait. */
+  discard(): void {
+    this.take(this.bufferedBytes, ignore);
   }
 
   /** Whether to call `onWritable` now. After the queue was full, this is true only once. */

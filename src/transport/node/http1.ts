@@ -2,12 +2,19 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { setImmediate } from "../../platform/node/real-time.ts";
 import { type Headers, type HttpExchange, type HttpRequest, noHeaders } from "../exchange.ts";
+import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 
 /** If this many received bytes are not consumed yet, the sender has to wait. */
 const WINDOW_BYTES = 1 << 20;
 
+/** The memory of an open request and its handler, besides the headers. */
+const EXCHANGE_OVERHEAD = 4_096;
+
 export class Http1Exchange implements HttpExchange {
   readonly request: HttpRequest;
+  readonly account: MemoryAccount;
+  readonly #head: BufferGauge;
+  readonly #unsent: BufferGauge;
   readonly #incoming: IncomingMessage;
   readonly #response: ServerResponse;
   #isOver = false;
@@ -19,8 +26,18 @@ export class Http1Exchange implements HttpExchange {
   onAbort: () => void = () => {};
   onWritable: () => void = () => {};
 
-  constructor(incoming: IncomingMessage, response: ServerResponse, remote: string, certificateName?: string) {
-    const { method = "", url = "/", headers } = incoming;
+  constructor(
+    incoming: IncomingMessage,
+    response: ServerResponse,
+    account: MemoryAccount,
+    remote: string,
+    certificateName?: string,
+  ) {
+    const { method = "", url = "/", headers, rawHeaders } = incoming;
+    this.account = account;
+    this.#head = new BufferGauge(account);
+    this.#head.set(rawHeaders.reduce((sum, text) => sum + text.length + 32, EXCHANGE_OVERHEAD + url.length));
+    this.#unsent = new BufferGauge(account);
     this.#incoming = incoming;
     this.#response = response;
     this.request = { version: "1.1", method, path: url, headers: joined(headers), remote, certificateName };
@@ -30,22 +47,28 @@ export class Http1Exchange implements HttpExchange {
       if (!this.#isOver) this.onEnd();
     });
     response.on("drain", () => {
+      this.#unsent.wrote(0, response.writableLength);
       if (!this.#isOver) this.onWritable();
     });
     // Without a listener, a lost connection would be an uncaught error.
     incoming.on("error", () => {});
     response.on("error", () => {});
-    // This event comes when no data has moved for a while. A watch may be idle for long. So end the connection only if
-    // the answer is over, or the caller has stopped in the middle of its request, or does not read its answer.
+    // This event comes when no data has moved for a while. A watch may be idle for long, and its client may be too busy
+    // to read. So end the connection only if the response is over, or the caller has stopped within its request.
     response.on("timeout", (socket: Socket) => {
-      if (this.#isOver || !incoming.complete || response.writableLength > 0) socket.destroy();
+      if (this.#isOver || !incoming.complete) socket.destroy();
       else socket.setKeepAlive(true, socket.timeout).setTimeout(socket.timeout ?? 0);
     });
-    response.on("close", () => {
-      if (this.#isOver) return;
-      this.#isOver = true;
-      this.onAbort();
-    });
+    response.on("close", () => this.closed());
+  }
+
+  /** The response is sent, or the connection is lost. Node.js does not report that for a pipelined request. */
+  closed(): void {
+    this.#head.set(0);
+    this.#unsent.set(0);
+    if (this.#isOver) return;
+    this.#isOver = true;
+    this.onAbort();
   }
 
   get writable(): boolean {
@@ -72,7 +95,10 @@ export class Http1Exchange implements HttpExchange {
   }
 
   write(bytes: Uint8Array): void {
-    if (!this.#isOver) this.#response.write(bytes);
+    if (this.#isOver) return;
+    const before = this.#response.writableLength;
+    this.#response.write(bytes);
+    this.#unsent.wrote(before, this.#response.writableLength);
   }
 
   end(): void {

@@ -2,11 +2,15 @@ import type { Socket } from "node:net";
 import { nextTick, setImmediate } from "../../platform/node/real-time.ts";
 import type { HttpExchange } from "../exchange.ts";
 import { Http2Connection } from "../http2/connection.ts";
-import { CODE } from "../http2/frames.ts";
+import { CODE, SLAB_BYTES } from "../http2/frames.ts";
+import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 
 /** The most bytes in one write. That is enough for a fast line, and does not delay new events for long. */
 const SOCKET_BYTES = 256 << 10;
+
+/** After this much silence, the operating system checks whether the client's machine is still there. */
+const KEEP_ALIVE_MS = 10_000;
 
 const LAST_BEATS = 10;
 /** In beats (seconds): how long a refused client has to send its first request. */
@@ -15,6 +19,8 @@ const REQUEST_BEATS = 2;
 export class Http2Socket {
   readonly #socket: Socket;
   readonly #connection: Http2Connection;
+  readonly #account: MemoryAccount;
+  readonly #unsent: BufferGauge;
   #scheduled: "no" | "later" | "soon" = "no";
   #hasEnded = false;
   #lastBeats = 0;
@@ -27,19 +33,23 @@ export class Http2Socket {
     socket: Socket,
     remote: string,
     backlogBytes: number,
+    account: MemoryAccount,
     onRequest: (exchange: HttpExchange) => void,
     guarded: (work: () => void) => void,
   ) {
     this.#socket = socket;
     this.#guarded = guarded;
+    this.#account = account;
+    this.#unsent = new BufferGauge(account);
     this.#connection = new Http2Connection({
       remote,
       certificateName: certificateNameOf(socket),
       backlogBytes,
+      account,
       onRequest,
       onOutput: (isAll) => this.#schedule(isAll),
     });
-    socket.setNoDelay(true);
+    socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
     socket.on("error", () => {});
     // Not a `Buffer`, whose `slice` shares memory.
     socket.on("data", (chunk: Buffer) =>
@@ -53,6 +63,7 @@ export class Http2Socket {
 
   /** Call this every second. */
   beat(): void {
+    if (this.#socket.writableLength === 0) this.#unsent.set(0);
     if (this.#refusal !== undefined && ++this.#lastBeats === REQUEST_BEATS) this.refuse(this.#refusal);
     else if (!this.#hasEnded) this.#connection.beat();
     // The last answers may take a while to leave.
@@ -97,10 +108,13 @@ export class Http2Socket {
     const socket = this.#socket;
     if (this.#hasEnded || socket.destroyed) return;
     if (!socket.writableNeedDrain || this.#connection.isOver) {
+      const before = socket.writableLength;
       const chunks = this.#connection.output(SOCKET_BYTES);
       if (chunks.length > 1) socket.cork();
       for (const chunk of chunks) socket.write(chunk);
       if (chunks.length > 1) socket.uncork();
+      // Each write that waits may keep a slab in memory.
+      this.#unsent.wrote(before, socket.writableLength, this.#account.isUnauthenticated ? SLAB_BYTES : undefined);
     }
     if (!this.#connection.isOver) return;
     this.#hasEnded = true;

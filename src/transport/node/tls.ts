@@ -153,7 +153,7 @@ export class TlsAcceptor {
   readonly #waiting = new Map<string, TlsHandshake>();
   #used: LoadedCertificates;
 
-  constructor({ credentials, asksCertificates }: TlsRules, forMembers: boolean, handshakeMs: number) {
+  constructor({ credentials, asksCertificates }: TlsRules, forMembers: boolean, handshakeMs: number, http2: boolean) {
     this.#credentials = credentials;
     this.#asks = asksCertificates;
     this.#forMembers = forMembers;
@@ -161,7 +161,7 @@ export class TlsAcceptor {
     this.#used = credentials.current;
     this.#server = createServer({
       ...this.#used.pem,
-      ALPNProtocols: PROTOCOLS,
+      ALPNProtocols: PROTOCOLS.filter((protocol) => http2 || protocol !== "h2"),
       requestCert: asksCertificates,
       // `#refusalOf` checks the certificate instead, so that the other side gets a reason.
       rejectUnauthorized: false,
@@ -287,9 +287,11 @@ export class Tls {
     this.#o = options;
   }
 
-  acceptor(forMembers: boolean): TlsAcceptor | undefined {
+  acceptor(forMembers: boolean, http2: boolean = true): TlsAcceptor | undefined {
     const rules = forMembers ? this.#o.members : this.#o.clients;
-    return rules === undefined ? undefined : new TlsAcceptor(rules, forMembers, this.#o.handshakeMs ?? HANDSHAKE_MS);
+    return rules === undefined
+      ? undefined
+      : new TlsAcceptor(rules, forMembers, this.#o.handshakeMs ?? HANDSHAKE_MS, http2);
   }
 
   readonly connect = ({ host = "", port, ALPNProtocols }: ConnectionOptions): TLSSocket => {

@@ -25,7 +25,9 @@ import {
   parseAddress,
   parseListenAddress,
 } from "../address.ts";
+import { AddressQueue } from "../address-queue.ts";
 import { type HttpExchange, sendAnswer, textAnswer } from "../exchange.ts";
+import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
   BACKLOG_BYTES_MAX,
   type Connection,
@@ -40,6 +42,7 @@ import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
 import { listeningHost, reachedAt } from "./reached.ts";
+import { ReadThrottle } from "./read-throttle.ts";
 import type { Tls, TlsAcceptor } from "./tls.ts";
 import { insecure, tlsFaultOf } from "./tls-failure.ts";
 
@@ -49,6 +52,13 @@ const clock = new NodeClock();
 const CLOSE_MS = 1_000;
 /** The most sockets at one listener, far more than any cluster needs. */
 const SOCKETS_MAX = 10_000;
+const UNAUTHENTICATED_MAX = 1_024;
+/** The most HTTP/1.1 requests of one connection that wait for their responses. */
+const PIPELINED_MAX = 128;
+/** TLS handshakes that begin in one turn of the event loop. Each takes about a millisecond. */
+const HANDSHAKES_PER_TURN = 4;
+/** The memory of a received chunk that waits in the library, besides its own bytes. */
+const CHUNK_OVERHEAD = 256;
 /** How long a request may take to arrive, and how long the caller may stop reading its answer. */
 const REQUEST_MS = 10_000;
 const LOOK_MS = 1_000;
@@ -122,7 +132,7 @@ export class WebSocketNetwork implements Network {
 
   async listen(options: ListenOptions): Promise<Listener> {
     const address = parseListenAddress(options.url);
-    const acceptor = address.secure ? this.#tls?.acceptor(options.isForPeers === true) : undefined;
+    const acceptor = address.secure ? this.#tls?.acceptor(options.isForPeers === true, options.http2) : undefined;
     if (address.secure && acceptor === undefined) throw noCertificate(options.url);
     const listener = new WebSocketListener(address, options, this.#backlogBytes, acceptor, this.#refusals);
     await listener.open();
@@ -206,13 +216,23 @@ class WebSocketConnection implements Connection {
   readonly #socket: WebSocket;
   readonly #backlogBytes: number;
   readonly #stream: Socket;
+  readonly account: MemoryAccount | undefined;
+  #unsent: BufferGauge | undefined;
   #ended = false;
   #error: Error | undefined;
   onFrame: (frame: Uint8Array) => void = () => {};
   onClose: (reason: string) => void = () => {};
   trust: () => void = () => {};
 
-  constructor(socket: WebSocket, stream: Socket, remote: string, backlogBytes: number, path?: string) {
+  constructor(
+    socket: WebSocket,
+    stream: Socket,
+    remote: string,
+    backlogBytes: number,
+    path?: string,
+    account?: MemoryAccount,
+  ) {
+    this.account = account;
     this.path = path;
     this.#socket = socket;
     this.#stream = stream;
@@ -228,6 +248,35 @@ class WebSocketConnection implements Connection {
       this.#ended = true;
       this.onClose(this.#describe(code, reason));
     });
+    if (account !== undefined) this.#charge(account);
+  }
+
+  /** Charges the message that is arriving, and the bytes that wait to be sent. */
+  #charge(account: MemoryAccount): void {
+    const unsent = new BufferGauge(account);
+    this.#unsent = unsent;
+    const arriving = new BufferGauge(account);
+    let bytes = 0;
+    let isComplete = false;
+    this.#socket.on("message", () => {
+      isComplete = true;
+    });
+    // This runs after the library has handled the chunk.
+    this.#stream.on("data", (chunk: Buffer) => {
+      bytes = isComplete ? 0 : bytes + chunk.length + CHUNK_OVERHEAD;
+      isComplete = false;
+      arriving.set(bytes);
+    });
+    this.#stream.on("drain", () => unsent.wrote(0, this.bufferedBytes));
+    // The library has just written a pong, which has two bytes more.
+    this.#socket.on("ping", ({ length }) =>
+      unsent.wrote(Math.max(0, this.bufferedBytes - length - 2), this.bufferedBytes),
+    );
+  }
+
+  /** Call this every second. A socket reports no "drain" after short writes. */
+  beat(): void {
+    if (this.bufferedBytes === 0) this.#unsent?.set(0);
   }
 
   get bufferedBytes(): number {
@@ -240,13 +289,15 @@ class WebSocketConnection implements Connection {
 
   send(frame: Uint8Array): void {
     if (this.#ended || this.#socket.readyState !== WebSocket.OPEN) return;
-    if (this.#socket.bufferedAmount > this.#backlogBytes) {
+    const before = this.#socket.bufferedAmount;
+    if (before > this.#backlogBytes) {
       // Do not close with a close frame, which would have to wait behind these bytes.
       this.destroy(`more than ${this.#backlogBytes} bytes wait for the other side`);
       return;
     }
     if (frame.length > SHORT_FRAME_BYTES) this.#socket.send(frame);
     else this.#stream.write(withHead(frame, this.path === undefined));
+    this.#unsent?.wrote(before, this.#socket.bufferedAmount);
   }
 
   close(reason: string): void {
@@ -304,10 +355,24 @@ class WebSocketListener implements Listener {
   readonly #upgrader: WebSocketServer;
   /** Every socket, with its connection if it speaks WebSocket or HTTP/2. */
   readonly #sockets = new Map<Duplex, WebSocketConnection | Http2Socket | undefined>();
-  /** Sockets whose request over HTTP/1.1 is being answered. */
-  readonly #answering = new Set<Duplex>();
+  /** Sockets with their unanswered requests over HTTP/1.1. */
+  readonly #answering = new Map<Duplex, Set<Http1Exchange>>();
+  readonly #budget: MemoryBudget;
+  readonly #accounts = new Map<object, MemoryAccount>();
+  /** Sockets that have not logged in, while authentication is enabled. */
+  readonly #unauthenticated = new AddressQueue<Duplex>();
+  readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex));
+  /** For HTTP/2 connections that are refused, but may still send a request to hear the reason. */
+  readonly #refusedThrottle = new ReadThrottle(clock, () => false);
+  /** Sockets whose protocol is known. Only these can be throttled. */
+  readonly #speaking = new Set<Socket>();
+  /** Sockets that wait for their TLS handshake. */
+  readonly #handshakes = new Set<Socket>();
+  #begunHandshakes = 0;
   /** Sockets without `trust()` and without a request under way, oldest first. The value is the time since when. */
   readonly #strangers = new Map<Duplex, number>();
+  /** The same sockets, if there is a `maxStrangers`. */
+  readonly #strangersByAddress = new AddressQueue<Duplex>();
   /** Sockets that came when there was no room. */
   readonly #surplus = new Set<Duplex>();
   #beat: Timer | undefined;
@@ -326,6 +391,7 @@ class WebSocketListener implements Listener {
     this.#backlogBytes = backlogBytes;
     this.#acceptor = acceptor;
     this.#refusals = refusals;
+    this.#budget = options.budget ?? new MemoryBudget(Infinity);
     const upgrader = {
       noServer: true,
       clientTracking: false,
@@ -355,7 +421,7 @@ class WebSocketListener implements Listener {
       this.#take(socket);
       firstBytes(socket, (protocol) => {
         if (this.#acceptor === undefined && protocol !== "tls") this.#speak(protocol, socket);
-        else if (this.#acceptor !== undefined && protocol === "tls") this.#secure(this.#acceptor, socket);
+        else if (this.#acceptor !== undefined && protocol === "tls") this.#queueHandshake(this.#acceptor, socket);
         else this.#refuse(socket, protocol, protocol === "tls" ? "no TLS is spoken here" : "only TLS is spoken here");
       });
     });
@@ -378,7 +444,9 @@ class WebSocketListener implements Listener {
     // On this event, Node.js begins to check for requests that take too long to arrive.
     this.#http.emit("listening");
     this.#beat = clock.every(LOOK_MS, () => {
-      for (const connection of this.#sockets.values()) if (connection instanceof Http2Socket) connection.beat();
+      for (const connection of this.#sockets.values()) connection?.beat();
+      // Somebody may have enabled or disabled authentication.
+      for (const socket of this.#speaking) this.#restrict(socket);
     });
     const bound = server.address();
     const boundPort = typeof bound === "object" && bound !== null ? bound.port : port;
@@ -393,6 +461,8 @@ class WebSocketListener implements Listener {
       this.#server.close(() => {
         this.#http.close();
         this.#beat?.cancel();
+        this.#throttle.close();
+        this.#refusedThrottle.close();
         late.cancel();
         resolve();
       });
@@ -404,12 +474,56 @@ class WebSocketListener implements Listener {
     return this.#closed;
   }
 
-  #take(socket: Socket): void {
+  #register(socket: Socket): void {
+    const remote = remoteOf(socket);
     this.#sockets.set(socket, undefined);
-    this.#strangers.set(socket, clock.now());
+    this.#addStranger(socket);
+    const account = this.#budget.open(() => {
+      const message = "the memory budget for clients is used up, and this connection holds most of it";
+      this.#refusals.note(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
+      socket.destroy();
+    });
+    this.#accounts.set(socket, account);
+    if (account.isUnauthenticated) this.#unauthenticated.add(socket, remote);
     socket.on("close", () => this.#forget(socket));
-    const { maxStrangers = SOCKETS_MAX, sparesDescriptors = 0 } = this.#options;
-    if (this.#strangers.size > maxStrangers) this.#drop(first(this.#strangers)?.[0] ?? socket);
+  }
+
+  #addStranger(socket: Socket): void {
+    this.#strangers.set(socket, clock.now());
+    if (this.#options.maxStrangers !== undefined) this.#strangersByAddress.add(socket, remoteOf(socket));
+  }
+
+  #deleteStranger(socket: Duplex): void {
+    this.#strangers.delete(socket);
+    this.#strangersByAddress.delete(socket);
+  }
+
+  /** Whether the limits for unauthenticated connections do not apply. If so, the socket no longer counts as one. */
+  #isExempt(socket: Duplex): boolean {
+    if (this.#accounts.get(socket)?.isUnauthenticated === true) return false;
+    this.#unauthenticated.delete(socket);
+    return true;
+  }
+
+  /** Applies or lifts the limits for an unauthenticated connection. */
+  #restrict(socket: Socket): void {
+    if (this.#isExempt(socket)) this.#throttle.delete(socket);
+    else {
+      this.#unauthenticated.add(socket, remoteOf(socket));
+      this.#throttle.add(socket);
+    }
+  }
+
+  #take(socket: Socket): void {
+    this.#register(socket);
+    const { maxStrangers = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, sparesDescriptors = 0 } = this.#options;
+    if (this.#strangers.size > maxStrangers) this.#drop(this.#strangersByAddress.victim ?? socket);
+    // Most file descriptors are for clients that have logged in.
+    if (this.#unauthenticated.size > Math.min(maxUnauthenticated, descriptorLimit() / 4)) {
+      const victim = this.#unauthenticated.victim ?? socket;
+      if (!this.#isExempt(victim)) this.#drop(victim);
+    }
+    if (!this.#sockets.has(socket)) return;
     // A new socket gets the lowest free descriptor. If that is a spared descriptor, there is no room.
     const number = descriptorOf(socket) ?? 0;
     if (this.#sockets.size <= SOCKETS_MAX && number < descriptorLimit() - sparesDescriptors) return;
@@ -435,8 +549,18 @@ class WebSocketListener implements Listener {
 
   #forget(socket: Duplex): void {
     this.#sockets.delete(socket);
-    this.#strangers.delete(socket);
+    this.#deleteStranger(socket);
     this.#surplus.delete(socket);
+    this.#unauthenticated.delete(socket);
+    this.#speaking.delete(socket as Socket);
+    this.#handshakes.delete(socket as Socket);
+    this.#throttle.delete(socket);
+    this.#refusedThrottle.delete(socket);
+    this.#accounts.get(socket)?.close();
+    this.#accounts.delete(socket);
+    const exchanges = this.#answering.get(socket) ?? [];
+    this.#answering.delete(socket);
+    for (const exchange of exchanges) exchange.closed();
   }
 
   /** If `work` throws, only this connection ends. */
@@ -453,6 +577,29 @@ class WebSocketListener implements Listener {
   #speak(protocol: Protocol, socket: Socket): void {
     if (protocol === "http2") this.#serveHttp2(socket);
     else this.#http.emit("connection", socket);
+    if (!this.#sockets.has(socket)) return;
+    this.#speaking.add(socket);
+    this.#restrict(socket);
+  }
+
+  /** Anybody can ask for a handshake, and thousands in one turn would block the event loop for seconds. */
+  #queueHandshake(acceptor: TlsAcceptor, plain: Socket): void {
+    this.#handshakes.add(plain);
+    this.#beginHandshakes(acceptor);
+  }
+
+  #beginHandshakes(acceptor: TlsAcceptor): void {
+    for (const plain of this.#handshakes) {
+      if (this.#begunHandshakes >= HANDSHAKES_PER_TURN) return;
+      this.#handshakes.delete(plain);
+      if (this.#begunHandshakes++ === 0) {
+        clock.defer(() => {
+          this.#begunHandshakes = 0;
+          this.#beginHandshakes(acceptor);
+        });
+      }
+      if (!plain.destroyed) this.#secure(acceptor, plain);
+    }
   }
 
   /** Continues with the encrypted socket in place of the plain one. */
@@ -466,10 +613,8 @@ class WebSocketListener implements Listener {
           socket.destroy();
           return;
         }
-        this.#sockets.set(socket, undefined);
-        this.#strangers.set(socket, clock.now());
+        this.#register(socket);
         if (isSurplus) this.#surplus.add(socket);
-        socket.on("close", () => this.#forget(socket));
         firstBytes(socket, (protocol) => {
           if (refusal === undefined) this.#speak(protocol, socket);
           else this.#refuse(socket, protocol, refusal);
@@ -489,21 +634,31 @@ class WebSocketListener implements Listener {
   }
 
   #serveHttp2(socket: Socket, refusal?: string): void {
+    const account = this.#accounts.get(socket);
+    if (account === undefined || this.#options.http2 === false) {
+      const message = "HTTP/2 is not served on this port";
+      this.#refusals.note(remoteOf(socket), new StoreError("INVALID_REQUEST", { message }), "this side");
+      socket.destroy();
+      return;
+    }
     const connection = new Http2Socket(
       socket,
       remoteOf(socket),
       this.#backlogBytes,
+      account,
       (exchange) => {
         if (refusal !== undefined) {
           answerRefused(exchange, refusal);
           connection.close();
-        } else if (this.#serve(exchange)) this.#strangers.delete(socket);
+        } else if (this.#serve(exchange)) this.#deleteStranger(socket);
       },
       (work) => this.#guarded(socket, work),
     );
     this.#sockets.set(socket, connection);
-    if (refusal !== undefined) connection.refuseSoon(`${INSECURE}: ${refusal}`);
-    else if (this.#surplus.has(socket)) connection.refuse(`${NO_ROOM}: no room for another connection`);
+    if (refusal !== undefined) {
+      connection.refuseSoon(`${INSECURE}: ${refusal}`);
+      this.#refusedThrottle.add(socket);
+    } else if (this.#surplus.has(socket)) connection.refuse(`${NO_ROOM}: no room for another connection`);
     else if (this.#closed !== undefined) connection.close();
   }
 
@@ -538,6 +693,7 @@ class WebSocketListener implements Listener {
         remoteOf(request.socket),
         this.#backlogBytes,
         request.url,
+        this.#accounts.get(socket),
       );
       this.#sockets.set(socket, connection);
       this.#bound(connection, socket);
@@ -570,22 +726,30 @@ class WebSocketListener implements Listener {
     };
     socket.on("data", count);
     connection.trust = () => {
-      this.#strangers.delete(socket);
+      this.#deleteStranger(socket);
       socket.off("data", count);
     };
   }
 
   #answer(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
-    this.#answering.add(socket);
-    // Until its request has arrived completely, the caller counts as a stranger.
-    request.once("end", () => this.#strangers.delete(socket));
+    const account = this.#accounts.get(socket);
+    const exchanges = this.#answering.get(socket) ?? new Set();
+    if (account === undefined || socket.destroyed || exchanges.size >= PIPELINED_MAX) {
+      socket.destroy();
+      return;
+    }
+    const exchange = new Http1Exchange(request, response, account, remoteOf(socket), certificateNameOf(socket));
+    this.#answering.set(socket, exchanges.add(exchange));
+    // Until its request has arrived completely, the caller counts as a stranger. Where no request is served, it stays one.
+    if (this.#options.onRequest !== undefined) request.once("end", () => this.#deleteStranger(socket));
     response.once("close", () => {
-      this.#answering.delete(socket);
+      exchanges.delete(exchange);
+      if (exchanges.size === 0) this.#answering.delete(socket);
       if (this.#closed !== undefined) socket.destroy();
-      else if (this.#sockets.has(socket)) this.#strangers.set(socket, clock.now());
+      else if (this.#sockets.has(socket)) this.#addStranger(socket);
     });
-    this.#serve(new Http1Exchange(request, response, remoteOf(socket), certificateNameOf(socket)));
+    this.#serve(exchange);
   }
 
   /** Returns false if the request was refused, because a foreign web page may have sent it. */
@@ -672,11 +836,6 @@ function firstBytes(socket: Socket, onKnown: (protocol: Protocol) => void): void
 
 function remoteOf({ remoteAddress = "", remotePort = 0 }: Socket): string {
   return formatAddress(remoteAddress, remotePort).slice("ws://".length);
-}
-
-function first<T>(of: Iterable<T>): T | undefined {
-  for (const one of of) return one;
-  return undefined;
 }
 
 /** All outgoing sockets read into this buffer. The bytes are copied before the next read. */

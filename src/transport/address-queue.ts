@@ -1,0 +1,41 @@
+/**
+ * Connections in the order of their arrival, by the address that they come from. If one must be closed, it is the oldest
+ * of the address that has most. So a flood from one machine does not push out the connections of others.
+ */
+export class AddressQueue<T> {
+  readonly #addresses = new Map<T, string>();
+  readonly #byAddress = new Map<string, Set<T>>();
+
+  get size(): number {
+    return this.#addresses.size;
+  }
+
+  /** `remote` is "host:port". Does nothing for an item that is in the queue. */
+  add(item: T, remote: string): void {
+    if (this.#addresses.has(item)) return;
+    const address = hostOf(remote);
+    this.#addresses.set(item, address);
+    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Set<T>()).add(item));
+  }
+
+  delete(item: T): void {
+    const address = this.#addresses.get(item);
+    if (address === undefined) return;
+    this.#addresses.delete(item);
+    const items = this.#byAddress.get(address)!;
+    items.delete(item);
+    if (items.size === 0) this.#byAddress.delete(address);
+  }
+
+  /** The item to close next. Undefined if the queue is empty. */
+  get victim(): T | undefined {
+    let most: ReadonlySet<T> = new Set();
+    for (const items of this.#byAddress.values()) if (items.size > most.size) most = items;
+    return most.values().next().value;
+  }
+}
+
+/** The host in "host:port". */
+export function hostOf(remote: string): string {
+  return remote.replace(/:\d+$/, "");
+}

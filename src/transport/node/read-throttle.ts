@@ -1,0 +1,112 @@
+/**
+ * Reads from unauthenticated sockets in small pieces, in turn, and for at most a quarter of the time. Otherwise Node.js
+ * would handle up to 2 MiB from each socket in one turn of the event loop.
+ */
+import type { Duplex } from "node:stream";
+import type { Clock, Timer } from "../../platform/clock.ts";
+
+const PIECE_BYTES = 2_048;
+/** After this many milliseconds of work, the throttle rests for `REST_FACTOR` times as long as it has worked. */
+const SLICE_MS = 2;
+const REST_FACTOR = 3;
+/** Until a socket has sent this much, it does not queue behind floods. That is enough for a login or a health check. */
+const SHORT_BYTES = 4_096;
+
+/** Node's HTTP server sets `_paused` while pipelined responses are not read. It throws if it gets more data then. */
+type Source = Pick<Duplex, "on" | "off" | "read" | "readableLength" | "destroy" | "destroyed"> & {
+  readonly _paused?: boolean;
+};
+
+interface Throttled {
+  readonly socket: Source;
+  readonly onReadable: () => void;
+  readBytes: number;
+}
+
+export class ReadThrottle {
+  readonly #clock: Clock;
+  readonly #isExempt: (socket: Source) => boolean;
+  readonly #sockets = new Map<Source, Throttled>();
+  /** Sockets with data. The two queues take turns. */
+  readonly #short = new Set<Throttled>();
+  readonly #long = new Set<Throttled>();
+  #isShortsTurn = true;
+  #workedMs = 0;
+  #isScheduled = false;
+  #rest: Timer | undefined;
+
+  /** A socket for which `isExempt` has become true is read at full speed again. */
+  constructor(clock: Clock, isExempt: (socket: object) => boolean) {
+    this.#clock = clock;
+    this.#isExempt = isExempt;
+  }
+
+  /** While a stream has a listener for "readable", it emits "data" only when somebody calls `read`. */
+  add(socket: Source): void {
+    if (this.#sockets.has(socket)) return;
+    const throttled: Throttled = { socket, onReadable: () => this.#enqueue(throttled), readBytes: 0 };
+    this.#sockets.set(socket, throttled);
+    socket.on("readable", throttled.onReadable);
+    this.#enqueue(throttled);
+  }
+
+  delete(socket: Source): void {
+    const throttled = this.#sockets.get(socket);
+    if (throttled === undefined) return;
+    this.#sockets.delete(socket);
+    this.#short.delete(throttled);
+    this.#long.delete(throttled);
+    socket.off("readable", throttled.onReadable);
+  }
+
+  close(): void {
+    this.#rest?.cancel();
+  }
+
+  #enqueue(throttled: Throttled): void {
+    const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
+    if (!this.#short.has(throttled)) (isShort ? this.#short : this.#long).add(throttled);
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#clock.defer(this.#run);
+  }
+
+  readonly #run = (): void => {
+    const begunAt = this.#clock.now() - this.#workedMs;
+    while (this.#workedMs < SLICE_MS) {
+      const throttled = this.#next();
+      if (throttled === undefined) {
+        this.#isScheduled = false;
+        return;
+      }
+      this.#read(throttled);
+      this.#workedMs = this.#clock.now() - begunAt;
+    }
+    // A pause of the whole process must not look like work.
+    this.#rest = this.#clock.after(REST_FACTOR * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
+    this.#workedMs = 0;
+  };
+
+  #next(): Throttled | undefined {
+    const isShort = this.#long.size === 0 || (this.#isShortsTurn && this.#short.size > 0);
+    this.#isShortsTurn = !isShort;
+    const queue = isShort ? this.#short : this.#long;
+    for (const throttled of queue) {
+      queue.delete(throttled);
+      return throttled;
+    }
+    return undefined;
+  }
+
+  #read(throttled: Throttled): void {
+    const { socket } = throttled;
+    if (socket._paused === true && socket.readableLength > 0) socket.destroy();
+    if (socket.destroyed) return;
+    const bytes = Math.min(socket.readableLength, PIECE_BYTES);
+    throttled.readBytes += bytes;
+    // Only a read without a size notices the end of the stream.
+    socket.read(bytes < socket.readableLength ? bytes : undefined);
+    if (this.#isExempt(socket)) this.delete(socket);
+    else if (socket.readableLength > 0 && this.#sockets.has(socket)) this.#enqueue(throttled);
+  }
+}
