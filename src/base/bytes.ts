@@ -65,6 +65,13 @@ export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = by
   return copy;
 }
 
+/** For bytes that an application may keep: a view would keep its whole buffer in memory. */
+export function unshared(bytes: Uint8Array): Uint8Array {
+  const { length } = bytes;
+  if (length === 0) return EMPTY;
+  return length > SHORT_COPY && 2 * length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+}
+
 /** Unsigned, byte by byte: etcd's key order. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const shared = Math.min(a.length, b.length);

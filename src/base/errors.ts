@@ -30,6 +30,7 @@ export type Status =
   | "NOT_FOUND"
   | "RESOURCE_EXHAUSTED"
   | "FAILED_PRECONDITION"
+  | "ABORTED"
   | "OUT_OF_RANGE"
   | "UNAVAILABLE"
   | "DATA_LOSS"
@@ -170,6 +171,7 @@ export const FAILURES = {
   },
   INVALID_AUTH_MANAGEMENT: { status: "INVALID_ARGUMENT", message: "etcdserver: invalid auth management" },
   TOO_MANY_KEYS: { status: "FAILED_PRECONDITION", message: "quorate: the transaction visits too many keys" },
+  TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the stm could not commit" },
 } as const;
 
 /** The reason: one of the codes in docs/errors.md. */

@@ -1,5 +1,6 @@
 /** The client, over sockets or within the process. */
 import { onceAborted } from "../base/abort.ts";
+import { EMPTY } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, FAILURES, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -19,13 +20,14 @@ import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
 import { type ClientObserver, SLOW_MS, withLog } from "./events.ts";
-import { type ClientHost, Keys } from "./keys.ts";
+import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
 import { Members, memberShape } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { type ClientOperation, Registrations } from "./once.ts";
+import { OpenSessions } from "./open-sessions.ts";
 import { endOf, isMemberTrouble, isRefusedHere, mayRetry, nextStep, pauseMs } from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
@@ -113,11 +115,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly lease: Leases;
   /** Lists and releases alarms, such as "a member is full". */
   readonly alarms: Alarms;
+  /** @internal */
+  readonly host: ClientHost;
   readonly #route: Route;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #timeoutMs: number;
-  readonly #holder: string;
+  readonly #closing = new AbortController();
   /** Ends the wait of each call that waits for a connection or a pause. */
   readonly #waits = new Set<(error: StoreError) => void>();
   readonly #watches = new Set<Watch>();
@@ -138,7 +142,16 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#clock = options.clock;
     this.#random = options.random;
     this.#timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
-    this.#holder = options.holder ?? "";
+    this.host = {
+      clock: options.clock,
+      random: options.random,
+      timeoutMs: this.#timeoutMs,
+      holder: options.holder ?? "",
+      isInProcess: route.size === 0,
+      prefix: EMPTY,
+      closed: this.#closing.signal,
+      sessions: new OpenSessions(options.clock),
+    };
     this.#onClosed = options.onClosed;
     this.#listener = options.listener;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
@@ -319,7 +332,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return new Namespace(
       {
         host: this.host,
-        request: (request, options) => this.#sendCopy(request, options),
+        request: (request, options, priority) => this.#sendCopy(request, options, priority),
         watch: (key, options, below) => this.follow(key, options, below),
         leases: (send) => this.#leases(send),
       },
@@ -335,35 +348,42 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     });
   }
 
-  /** @internal */
-  get host(): ClientHost {
-    const isInProcess = this.#route.size === 0;
-    return { clock: this.#clock, random: this.#random, timeoutMs: this.#timeoutMs, holder: this.#holder, isInProcess };
-  }
-
   /**
    * @internal Sends any request, and repeats it as the calls above do. The caller may change the request as soon as
    * this has returned.
    */
-  override async request<Q extends Request>(request: Q, options: RequestOptions = {}): Promise<Response<ResultOf<Q>>> {
+  override async request<Q extends Request>(
+    request: Q,
+    options: RequestOptions = {},
+    priority?: Priority,
+  ): Promise<Response<ResultOf<Q>>> {
     check(CALL_OPTIONS, options);
     check(REQUEST, request, "request");
-    return this.#sendCopy(request, options);
+    return this.#sendCopy(request, options, priority);
   }
 
   /** Sends a copy, because the caller may still change parts of the request, such as operations or conditions. */
-  #sendCopy<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
-    return this.send(ownRequest(request), options);
+  #sendCopy<Q extends Request>(
+    request: Q,
+    options: RequestOptions,
+    priority?: Priority,
+  ): Promise<Response<ResultOf<Q>>> {
+    return this.send(ownRequest(request), options, priority);
   }
 
   /** @internal Throws `CANCELLED` at once if the client is closed or the signal has aborted. */
-  protected override send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
+  protected override send<Q extends Request>(
+    request: Q,
+    options: RequestOptions,
+    priority?: Priority,
+  ): Promise<Response<ResultOf<Q>>> {
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const begunAt = this.#begin(options);
     const deadline = begunAt + timeoutMs;
     const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
     const { kind } = request;
-    const admission = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
+    const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
+    const admission = priority === "urgent" ? undefined : queue;
     const entered = admission?.enter(sizeOf(request)) ?? true;
     if (entered === true) return this.#request(request, begunAt, deadline, signal, registrations, admission);
     if (entered !== false) {
@@ -525,8 +545,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /**
    * Closes all connections. Calls that are still under way reject with `CANCELLED`. If a write was already sent, its
    * outcome is "unknown". Safe to call twice.
+   *
+   * The signals of the client's sessions and locks abort, and their leases expire after their TTL. A client of an
+   * embedded member revokes them first, as `node.close()` does.
    */
   async close(): Promise<void> {
+    const revoking = this.host.isInProcess ? this.host.sessions.revokeAll() : undefined;
+    if (revoking !== undefined) await revoking;
     if (this.#closed) return;
     this.#closed = true;
     this.#writes.close(CLOSED);
@@ -534,6 +559,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     for (const end of [...this.#waits]) end(new StoreError("CANCELLED", { message: CLOSED }));
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
+    this.#closing.abort(new StoreError("CANCELLED", { message: CLOSED }));
     this.#onClosed?.();
   }
 

@@ -1,7 +1,8 @@
 /** The calls on keys, which clients and namespaces share. */
 
+import { unshared } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
-import { malformedRequest, StoreError } from "../base/errors.ts";
+import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, leaseId, NO_LEASE } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check } from "../base/shapes.ts";
@@ -11,6 +12,7 @@ import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pages.ts";
 import { Admission, type AdmissionLimits } from "./admission.ts";
+import { iterate } from "./iterate.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -37,12 +39,14 @@ import {
   type ReadOptions,
   type RequestOptions,
   rangeRequest,
-  StoredKeyValue,
+  type StoredKeyValue,
   selection,
   stampedGet,
+  storedKeyValues,
   type TtlOptions,
 } from "./kv.ts";
 import type { Leases } from "./lease.ts";
+import type { OpenSessions } from "./open-sessions.ts";
 import { op, Txn } from "./txn.ts";
 import { reader, type Validator } from "./values.ts";
 import {
@@ -65,7 +69,15 @@ export interface ClientHost {
   readonly random: Random;
   /** The client uses only the member in its own process. */
   readonly isInProcess: boolean;
+  /** The prefix of the namespace. Empty for the client itself. */
+  readonly prefix: Uint8Array;
+  /** Aborts when the client closes, with a `StoreError` as the reason. */
+  readonly closed: AbortSignal;
+  readonly sessions: OpenSessions;
 }
+
+/** An urgent request does not queue behind the application's other requests, because a lock depends on it. */
+export type Priority = "urgent" | undefined;
 
 export abstract class Keys {
   #expiring: Admission | undefined;
@@ -74,7 +86,11 @@ export abstract class Keys {
   abstract readonly host: ClientHost;
 
   /** @internal Sends any request. The caller may change it as soon as this has returned. */
-  abstract request<Q extends Request>(request: Q, options?: RequestOptions): Promise<Response<ResultOf<Q>>>;
+  abstract request<Q extends Request>(
+    request: Q,
+    options?: RequestOptions,
+    priority?: Priority,
+  ): Promise<Response<ResultOf<Q>>>;
 
   /** @internal Like `request`, but does not copy the request. Nobody may change it afterwards. */
   protected abstract send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
@@ -119,7 +135,11 @@ export abstract class Keys {
   async level(prefix: string | Uint8Array, options: LevelOptions & RequestOptions = {}): Promise<LevelAnswer> {
     check(LEVEL_OPTIONS, options);
     const { header, result } = await this.send(levelRequest(prefix, options), options);
-    return { header, entries: result.entries.map(printable), more: result.more };
+    return {
+      header,
+      entries: result.entries.map((entry) => printable({ ...entry, key: unshared(entry.key) })),
+      more: result.more,
+    };
   }
 
   /**
@@ -158,7 +178,7 @@ export abstract class Keys {
 
   /**
    * Iterates over all keys that begin with `prefix`, in their order, however many there are. It reads them in pages.
-   * All pages show the store at the same revision.
+   * All pages show the store at the same revision. The loop yields to the event loop every few milliseconds.
    *
    * Throws the same errors as `get`. It throws `COMPACTED` if that revision is compacted before the last page was read:
    * begin again then.
@@ -166,16 +186,14 @@ export abstract class Keys {
    * @example
    * for await (const kv of client.list("jobs/")) console.log(kv.keyText(), kv.json());
    */
-  async *list(prefix: string | Uint8Array, options: ListOptions = {}): AsyncGenerator<StoredKeyValue, void, undefined> {
+  list(prefix: string | Uint8Array, options: ListOptions = {}): AsyncGenerator<StoredKeyValue, void, undefined> {
     check(LIST_OPTIONS, options);
-    const { signal, timeoutMs, revision, keysOnly } = options;
+    const { timeoutMs, revision, keysOnly } = options;
     const request = rangeRequest(prefix, { prefix: true, revision, keysOnly });
-    for await (const { result } of pagesOf(request, (page) => this.request(page, { signal, timeoutMs }))) {
-      for (const kv of result.kvs) {
-        if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
-        yield new StoredKeyValue(kv);
-      }
-    }
+    const read = (page: RangeRequest, signal: AbortSignal) => this.request(page, { signal, timeoutMs });
+    return iterate(this.host.clock, options.signal, async function* (signal) {
+      for await (const { result } of pagesOf(request, (page) => read(page, signal))) yield storedKeyValues(result.kvs);
+    });
   }
 
   /**
@@ -231,9 +249,13 @@ export abstract class Keys {
     if (typeof entered === "object") throw entered.error;
     if (!entered) deadline = await this.#expiring.wait(size, deadline, signal);
     const call = (): RequestOptions => ({ signal, timeoutMs: Math.max(1, deadline - clock.now()) });
-    let id = NO_LEASE;
+    let id = leaseOf(key, random);
     try {
-      ({ id } = await this.lease.grant(ttl, { ...call(), id: leaseOf(key, random) }));
+      await this.lease.grant(ttl, { ...call(), id }).catch((error: unknown) => {
+        if (StoreError.is(error) && error.outcome === "rejected") id = NO_LEASE;
+        // Whatever became of the lease, the key was not written.
+        throw forCaller(error, "rejected");
+      });
       const put = op.put(key, value, { ...options, lease: id });
       const { header, results } = await this.txn(call())
         .then(op.get(key, { keysOnly: true }), put)

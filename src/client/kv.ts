@@ -1,6 +1,6 @@
 /** Makes requests from the caller's arguments, and the caller's objects from the results. */
 
-import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes } from "../base/bytes.ts";
+import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -142,8 +142,13 @@ export const PUT_OP_OPTIONS: Shape<PutOptions> = object(PUT);
 /** Options of `client.put()`. */
 export interface TtlOptions {
   /**
-   * Deletes the key this many seconds after its last put. Nobody has to renew anything. The key may live a few seconds
-   * longer, because a cluster needs that long for a change of leaders. The user also needs permission to read the key.
+   * Deletes the key this many seconds after its last put, and never earlier. Nobody has to renew anything. The user also
+   * needs permission to read the key.
+   *
+   * **The key can live much longer.** Only time under one leader counts. After each leader election, and each restart of
+   * a single member, the TTL starts again, as in etcd. A long TTL continues from its last checkpoint, which the leader
+   * writes every 5 minutes. So a key never expires if restarts come more often than its TTL. If a value must not be used
+   * after a certain time, such as a one-time code, store that time in the value and check it.
    *
    * Such a put costs three to four times as much as others, because it makes a lease of its own. If you write many keys
    * that end together, grant one lease and use `lease`.
@@ -160,10 +165,7 @@ const DELETE: Fields<DeleteOptions> = { ...SELECTION, prevKv: flag };
 export const DELETE_OPTIONS: Shape<DeleteOptions & RequestOptions> = object({ ...DELETE, ...CALL });
 export const DELETE_OP_OPTIONS: Shape<DeleteOptions> = object(DELETE);
 
-/**
- * A key-value as it is read. The caller may change its bytes. In Node.js several key-values may share one buffer: copy
- * the bytes before you transfer them to another thread.
- */
+/** A key-value as it is read. The caller may change its bytes, and may keep it: it keeps no larger buffer in memory. */
 export class StoredKeyValue extends Printable implements KeyValue {
   readonly key: Uint8Array;
   /** The revision that created the key. A key that was deleted and put again has a new one. */
@@ -178,11 +180,11 @@ export class StoredKeyValue extends Printable implements KeyValue {
 
   constructor(kv: KeyValue) {
     super();
-    this.key = kv.key;
+    this.key = unshared(kv.key);
     this.createRevision = kv.createRevision;
     this.modRevision = kv.modRevision;
     this.version = kv.version;
-    this.value = kv.value;
+    this.value = unshared(kv.value);
     this.lease = kv.lease;
   }
 
@@ -356,7 +358,7 @@ export function stampedGet(header: ResponseHeader, { revision, kvs, more, count 
   return { header, kind: "get", revision, kvs: storedKeyValues(kvs), more, count };
 }
 
-function storedKeyValues(kvs: readonly KeyValue[]): StoredKeyValue[] {
+export function storedKeyValues(kvs: readonly KeyValue[]): StoredKeyValue[] {
   const stored: StoredKeyValue[] = [];
   for (const kv of kvs) stored.push(new StoredKeyValue(kv));
   return stored;

@@ -1,4 +1,5 @@
 import { onceAborted } from "../base/abort.ts";
+import { unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
@@ -170,7 +171,7 @@ export class Leases {
     check(TIME_TO_LIVE_OPTIONS, options);
     check(leaseShape, id, "id");
     const { header, result } = await this.#host.send({ kind: "leaseTimeToLive", id, keys: options.keys }, options);
-    return printable({ header, id, ttl: result.ttl, grantedTtl: result.grantedTtl, keys: result.keys });
+    return printable({ header, id, ttl: result.ttl, grantedTtl: result.grantedTtl, keys: result.keys.map(unshared) });
   }
 
   /**

@@ -1,7 +1,7 @@
 import { concatBytes } from "../base/bytes.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
-import { type ClientHost, Keys } from "./keys.ts";
+import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import {
   bytesOf,
   type DeleteOptions,
@@ -48,7 +48,7 @@ export interface ClientView {
   /** A view of the keys that begin with `prefix`. */
   namespace(prefix: string | Uint8Array): ClientView;
   /** @internal Sends any request. */
-  request<Q extends Request>(request: Q, options?: RequestOptions): Promise<Response<ResultOf<Q>>>;
+  request<Q extends Request>(request: Q, options?: RequestOptions, priority?: Priority): Promise<Response<ResultOf<Q>>>;
   /** @internal */
   readonly host: ClientHost;
 }
@@ -56,7 +56,11 @@ export interface ClientView {
 /** The parts of a client that a namespace uses. */
 export interface NamespaceHost {
   readonly host: ClientHost;
-  readonly request: <Q extends Request>(request: Q, options: RequestOptions) => Promise<Response<ResultOf<Q>>>;
+  readonly request: <Q extends Request>(
+    request: Q,
+    options: RequestOptions,
+    priority: Priority,
+  ) => Promise<Response<ResultOf<Q>>>;
   readonly watch: (key: string | Uint8Array, options: WatchOptions, prefix: Uint8Array) => Watch;
   readonly leases: (send: LeaseHost["send"]) => Leases;
 }
@@ -71,6 +75,8 @@ export interface NamespaceHost {
 export class Namespace extends Keys implements ClientView {
   /** Leases, as `client.lease`. `timeToLive` lists only keys of this view. */
   readonly lease: Leases;
+  /** @internal */
+  readonly host: ClientHost;
   readonly #client: NamespaceHost;
   readonly #prefix: Uint8Array;
 
@@ -79,17 +85,13 @@ export class Namespace extends Keys implements ClientView {
     super();
     this.#client = client;
     this.#prefix = bytesOf(prefix, "prefix");
+    this.host = { ...client.host, prefix: this.#prefix };
     this.lease = client.leases((request, options) => this.request(request, options));
   }
 
   /** A view within this view: its keys begin with both prefixes. */
   namespace(prefix: string | Uint8Array): Namespace {
     return new Namespace(this.#client, concatBytes([this.#prefix, bytesOf(prefix, "prefix")]));
-  }
-
-  /** @internal */
-  get host(): ClientHost {
-    return this.#client.host;
   }
 
   /** @internal */
@@ -103,8 +105,12 @@ export class Namespace extends Keys implements ClientView {
   }
 
   /** @internal */
-  override async request<Q extends Request>(request: Q, options: RequestOptions = {}): Promise<Response<ResultOf<Q>>> {
-    const { header, result } = await this.#client.request(prefixedRequest(this.#prefix, request), options);
+  override async request<Q extends Request>(
+    request: Q,
+    options: RequestOptions = {},
+    priority?: Priority,
+  ): Promise<Response<ResultOf<Q>>> {
+    const { header, result } = await this.#client.request(prefixedRequest(this.#prefix, request), options, priority);
     return { header, result: strippedResult(this.#prefix, result) };
   }
 }

@@ -1,4 +1,5 @@
 import { sha256 } from "@noble/hashes/sha2.js";
+import { unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -51,6 +52,8 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   readonly #host: SnapshotHost;
   readonly #opened = deferred<SnapshotInfo>();
   readonly #digest = sha256.create();
+  /** Ends a `next()` that waits. */
+  readonly #left = new AbortController();
   #channel: Channel | undefined;
   #session: number | undefined;
   #part = 0;
@@ -82,7 +85,9 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     if (this.#ended) return { done: true, value: undefined };
     this.#reading = true;
     try {
-      const { result } = await this.#coming;
+      const part = await unlessAborted(this.#coming, this.#left.signal, () => undefined);
+      if (this.#ended) return { done: true, value: undefined };
+      const { result } = part;
       if (result.isLast) {
         this.#session = undefined;
         this.#ended = true;
@@ -94,6 +99,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
       this.#coming.catch(() => {});
       return { done: false, value: result.bytes };
     } catch (error) {
+      if (this.#ended) return { done: true, value: undefined };
       this.#close();
       throw forCaller(error);
     } finally {
@@ -137,6 +143,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   #close(): void {
     if (this.#ended) return;
     this.#ended = true;
+    this.#left.abort();
     this.#opened.reject(new StoreError("CANCELLED"));
     this.#forget();
   }

@@ -7,6 +7,7 @@ import { type Revision, revision } from "../base/ids.ts";
 import { count, type Fields, flag, object, type Shape, signal } from "../base/shapes.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
+import { TimeSlice } from "../platform/time-slice.ts";
 import { type Channel, CLOSED, type WatchStream } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ZERO } from "../protocol/range.ts";
@@ -132,6 +133,9 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   readonly #opened: Deferred<ResponseHeader> = deferred();
   #queue: Queued[] = [];
   #reading: Deferred<IteratorResult<WatchBatch, undefined>> | undefined;
+  readonly #slice: TimeSlice;
+  /** A `next()` waits for the next time slice. */
+  #isYielding = false;
   #stream: WatchStream | undefined;
   /** The first revision that was not received yet. 0 until a member has said where the watch begins. */
   #next: number;
@@ -160,6 +164,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   /** @internal */
   constructor(host: WatchHost, key: string | Uint8Array, options: WatchOptions) {
     this.#host = host;
+    this.#slice = TimeSlice.of(host.clock);
     const request = watchRequest(key, options);
     // An empty key means the lowest key, but `prefixed` leaves an empty key as it is. So write the lowest key out.
     const lowest = request.key.length === 0 ? { ...request, key: ZERO } : request;
@@ -219,7 +224,18 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
    * signal or the client ended the watch.
    */
   next(): Promise<IteratorResult<WatchBatch, undefined>> {
-    if (this.#reading !== undefined) return Promise.reject(malformedRequest("a watch has one reader at a time"));
+    if (this.#reading !== undefined || this.#isYielding) {
+      return Promise.reject(malformedRequest("a watch has one reader at a time"));
+    }
+    if (!this.#slice.isOver()) return this.#read();
+    this.#isYielding = true;
+    return this.#slice.next().then(() => {
+      this.#isYielding = false;
+      return this.#read();
+    });
+  }
+
+  #read(): Promise<IteratorResult<WatchBatch, undefined>> {
     const first = this.#queue.shift();
     if (first !== undefined) {
       this.#stream?.consumed(first.bytes);

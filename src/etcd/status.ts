@@ -4,7 +4,7 @@ import { NO_LOGIN, TOKEN_OVER } from "../protocol/identity.ts";
 import { ruleOf } from "../protocol/kinds.ts";
 import type { QueueRequest, Request } from "../protocol/requests.ts";
 
-export const GRPC: Readonly<Record<Status | "OK" | "ALREADY_EXISTS" | "ABORTED" | "UNIMPLEMENTED", number>> = {
+export const GRPC: Readonly<Record<Status | "OK" | "ALREADY_EXISTS" | "UNIMPLEMENTED", number>> = {
   OK: 0,
   CANCELLED: 1,
   UNKNOWN: 2,

@@ -86,9 +86,9 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly jwtKeyFile?: string | undefined;
   /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
   readonly reroute?: Readonly<Record<string, string>> | undefined;
-  /** Gets the member's log. Default: nothing is logged. */
+  /** Gets the member's log. Default: nothing is logged, except a process warning while `Node.open` waits for peers. */
   readonly log?: Logger | undefined;
-  /** Ends `Node.open()` with `CANCELLED` while it waits for the cluster. */
+  /** Ends `Node.open()` with `CANCELLED`, and leaves nothing open. It has no effect once the node is open. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -126,6 +126,20 @@ function withOwnCommand(error: unknown): unknown {
   const command = typedAnywhere(String(details.command));
   const message = error.message.replace(String(details.command), () => command);
   return new StoreError(code, { outcome, message, cause, details: { ...details, command } });
+}
+
+/** The default logger. `Node.open` waits for its peers without a limit, so it must not wait in silence. */
+function warningsOnly(): Logger {
+  let last: string | undefined;
+  return {
+    ...silent,
+    warn(fields, message) {
+      if (!("waitingFor" in fields) || !Array.isArray(fields.waitingFor)) return;
+      const warning = `quorate: Node.open waits for ${fields.waitingFor.join(", ")}: ${message}`;
+      if (warning !== last) process.emitWarning(warning);
+      last = warning;
+    },
+  };
 }
 
 async function joinCluster(options: NodeOptions): Promise<Extract<Bootstrap, { readonly kind: "join" }>> {
@@ -171,7 +185,7 @@ export class Node implements AsyncDisposable {
    * `join` it joins a running one. Close the member when you are done, or the process does not end.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
-   * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
+   * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
    */
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
@@ -190,7 +204,7 @@ export class Node implements AsyncDisposable {
       token,
       skipWaitForPeers,
       join,
-      log = silent,
+      log = warningsOnly(),
       signal,
       insecure,
       tls,
@@ -198,7 +212,10 @@ export class Node implements AsyncDisposable {
       reroute: instead,
       ...rest
     } = options;
-    if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
+    const throwIfAborted = (): void => {
+      if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
+    };
+    throwIfAborted();
     const addresses = addressesOf({ ...rest, insecure, tls }, name ?? "default", peers);
     // Like a listening server, an open member keeps its process alive.
     const base = nodeWorld({ dir: dir ?? ".", log });
@@ -232,11 +249,14 @@ export class Node implements AsyncDisposable {
         metrics,
         aborted.promise,
       );
+      if (signal?.aborted === true) await server.close({ handOver: false });
+      throwIfAborted();
       // A member may also stop by itself, after an error.
       void server.stopped.then(() => metrics.close());
       return new Node(server, base);
     } catch (error) {
       metrics.close();
+      if (StoreError.is(error, "STOPPED")) throwIfAborted();
       throw error;
     } finally {
       forget();
@@ -304,9 +324,16 @@ export class Node implements AsyncDisposable {
   /**
    * Stops the member. It first passes the leadership to another member (unless `handOver` is false), answers the calls
    * that are under way and saves its state. Safe to call twice.
+   *
+   * Before that, it frees the locks, leaderships and `present` keys of its own clients. Their signals abort. Functions
+   * that run in `withLock`, `lead` or `initializeOnce` get one second to return. Then the sessions are revoked. Without
+   * a quorum that fails after a few seconds, and the leases expire later. Orphaned sessions, sessions that were opened
+   * with a `lease`, and keys with a `ttl` are not revoked.
    */
   async close(options: { readonly handOver?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
+    const revoking = [...this.#clients].flatMap(({ host }) => host.sessions.revokeAll() ?? []);
+    if (revoking.length > 0) await Promise.all(revoking);
     // Calls under way get their answers while the server drains.
     await this.#server.close(options);
     for (const client of [...this.#clients]) await client.close();

@@ -13,12 +13,12 @@ export const clientShape: Shape<ClientView> = leading("a client", "get", "txn", 
 const LONGEST_PAUSE_MS = 1_000;
 
 export class Bounds extends Wait {
-  /** If `session` aborts, the call ends with `SESSION_LOST`. */
+  /** If `session` aborts, the call ends with `SESSION_LOST`. If the client closes, it ends with `CANCELLED`. */
   constructor(client: ClientView, options: WaitOptions, session?: AbortSignal) {
-    const { clock, random } = client.host;
+    const { clock, random, closed } = client.host;
     const pauseMs = (attempts: number): number =>
       Math.min(LONGEST_PAUSE_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
-    super({ clock, isTemporary: (error) => isTemporary(error, client), pauseMs }, options, session);
+    super({ clock, isTemporary: (error) => isTemporary(error, client), pauseMs }, options, session, closed);
   }
 }
 

@@ -10,6 +10,7 @@ import { check, flag, func, object, type Shape } from "../base/shapes.ts";
 import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { reader, type StandardIssue, type Validated, type Validator } from "../client/values.ts";
+import { TimeSlice } from "../platform/time-slice.ts";
 import { Bounds, clientShape, isTemporary } from "./bounds.ts";
 
 /** One change. With a prefix, `key` is the rest of the key after the prefix. */
@@ -67,6 +68,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   readonly key: Uint8Array;
   readonly #client: ClientView;
   readonly #read: (kv: StoredKeyValue) => Promise<Validated<T>>;
+  readonly #slice: TimeSlice;
   readonly #stop = new AbortController();
   readonly #readers = new Set<UpdateIterator<T>>();
   /** The one key that it follows; `undefined` with a prefix. */
@@ -86,6 +88,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     read: (kv: StoredKeyValue) => Promise<Validated<T>>,
   ) {
     this.#client = client;
+    this.#slice = TimeSlice.of(client.host.clock);
     this.key = key;
     this.#only = isPrefix ? undefined : decodeUtf8(key);
     this.#read = read;
@@ -138,7 +141,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    * close the watcher. If the client closes, the iteration rejects with `CANCELLED`.
    */
   updates(): AsyncIterableIterator<ConfigUpdate<T>> {
-    const reader = new UpdateIterator<T>(this.#only, (gone) => this.#readers.delete(gone));
+    const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
     for (const update of [...this.#states.values()].flat()) reader.tell(update);
     if (this.#end === undefined) this.#readers.add(reader);
     else reader.end(this.#end.error);
@@ -157,7 +160,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
 
   /** Never rejects. */
   async #run(from: number): Promise<void> {
-    const bounds = new Bounds(this.#client, { signal: this.#stop.signal });
+    using bounds = new Bounds(this.#client, { signal: this.#stop.signal });
     const prefix = this.#only === undefined;
     let next = from;
     while (bounds.ended === undefined) {
@@ -187,6 +190,8 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
         }
       }
     }
+    // If the client has closed, the readers get its error.
+    this.#finish(bounds.ended);
   }
 
   /** Reads the present values. Returns the revision at which the watch must start. */
@@ -238,6 +243,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   async #updateOf(kv: StoredKeyValue): Promise<ConfigUpdate<T>> {
+    if (this.#slice.isOver()) await this.#slice.next();
     const [key, revision, validated] = [this.#nameOf(kv), kv.modRevision, await this.#read(kv)];
     if ("value" in validated) return { kind: "value", key, revision, value: validated.value };
     return { kind: "invalid", key, revision, ...validated };
@@ -280,6 +286,7 @@ function follow<T>(pending: readonly ConfigUpdate<T>[] = [], update: ConfigUpdat
 /** One iteration of `updates()`. It keeps at most two updates of each key. */
 class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   readonly #left: (reader: UpdateIterator<T>) => void;
+  readonly #slice: TimeSlice;
   readonly #pending = new Map<string, readonly ConfigUpdate<T>[]>();
   /** The keys whose absence is reported, because the reader has seen their values. */
   readonly #known: Set<string>;
@@ -287,8 +294,9 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   #end: { error: unknown } | undefined;
 
   /** `only`: the one key that the watcher follows. The first report may be that this key does not exist. */
-  constructor(only: string | undefined, left: (reader: UpdateIterator<T>) => void) {
+  constructor(only: string | undefined, slice: TimeSlice, left: (reader: UpdateIterator<T>) => void) {
     this.#known = new Set(only === undefined ? [] : [only]);
+    this.#slice = slice;
     this.#left = left;
   }
 
@@ -323,6 +331,10 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   }
 
   next(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
+    return this.#slice.isOver() ? this.#slice.next().then(() => this.#read()) : this.#read();
+  }
+
+  #read(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
     if (this.#waiting !== undefined)
       return Promise.reject(malformedRequest("an iteration of updates has one reader at a time"));
     const value = this.#take();

@@ -1,8 +1,9 @@
-import { equalBytes } from "../base/bytes.ts";
+import { equalBytes, ownBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check, object, positive, type Shape, textOrBytes } from "../base/shapes.ts";
+import { iterate } from "../client/iterate.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -48,7 +49,7 @@ export interface LeaderAnswer {
  * await using session = await Session.open(client, { ttl: 10 });
  * const election = new Election(session, "scheduler");
  * await election.campaign("node-1", { signal });
- * while (!session.signal.aborted) await client.txn().if(election.isLeader()).then(op.put("tick", "...")).commit();
+ * while (!election.signal.aborted) await client.txn().if(election.isLeader()).then(op.put("tick", "...")).commit();
  */
 export class Election extends Printable {
   /** The session. When it ends, the leadership ends too. */
@@ -97,6 +98,20 @@ export class Election extends Printable {
   }
 
   /**
+   * Aborts when this candidate no longer leads: with `ELECTION_NOT_LEADER` when `resign` begins, and with `SESSION_LOST`
+   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new leadership has a new signal, so
+   * read it after `campaign()`. While this candidate does not lead, the signal is aborted.
+   */
+  get signal(): AbortSignal {
+    return this.#standing.signal;
+  }
+
+  /** Throws the reason of `signal` if the leadership may be lost. It checks the clock, and sends no request. */
+  assertHeld(): void {
+    this.#standing.assertHeld();
+  }
+
+  /**
    * Enters the election with this value and waits until this candidate leads. If it leads already, only the value
    * changes.
    *
@@ -131,7 +146,7 @@ export class Election extends Printable {
       if (this.token === token) this.#standing.lose();
       throw new StoreError("ELECTION_NOT_LEADER");
     }
-    this.#proclaimed = header;
+    if (this.token === token) this.#proclaimed = header;
   }
 
   /**
@@ -172,7 +187,7 @@ async function leaderOf(client: ClientView, prefix: Uint8Array, options: Request
 
 /**
  * Reports the leader of an election and its value: first the current leader, then each change. While nobody leads, the
- * loop waits. A slow reader may miss some leaders, but not the newest one. The iteration ends when you leave the loop.
+ * loop waits. A slow reader may miss some leaders, but not the newest one. The iteration ends when you leave the loop or call `return()`.
  * If `signal` aborts, it rejects with `CANCELLED`.
  *
  * @example
@@ -188,27 +203,34 @@ export function observeElection(
   return observe(client, prefixOf(bytesOf(name, "name of an election"), "election"), options);
 }
 
-async function* observe(
+function observe(
   client: ClientView,
   prefix: Uint8Array,
-  options: { readonly signal?: AbortSignal | undefined },
+  { signal }: { readonly signal?: AbortSignal | undefined },
 ): AsyncGenerator<LeaderAnswer, void, undefined> {
-  using bounds = new Bounds(client, options);
-  let sent: StoredKeyValue | undefined;
+  return iterate(client.host.clock, signal, (stop) => leaders(client, prefix, stop));
+}
+
+async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSignal): AsyncGenerator<[LeaderAnswer]> {
+  using bounds = new Bounds(client, { signal });
+  let sent: Pick<StoredKeyValue, "key" | "modRevision"> | undefined;
   for (;;) {
     const { header, kvs } = await bounds.persist((call) => client.get(prefix, { ...FIRST, ...call }));
     let at = kvs[0] === undefined ? undefined : { header, kv: kvs[0], next: header.revision + 1 };
     try {
       at ??= await firstPut(client, prefix, header.revision, bounds);
       // After a lost watch, do not report the same leader and value again.
-      if (isNewLeader(sent, at.kv)) yield { header: at.header, kv: at.kv };
-      sent = at.kv;
-      await using watch = client.watch(at.kv.key, { startRevision: at.next, signal: bounds.signal });
+      const isNew = isNewLeader(sent, at.kv);
+      // The caller may change the bytes that it gets.
+      const key = ownBytes(at.kv.key);
+      sent = { key, modRevision: at.kv.modRevision };
+      if (isNew) yield [{ header: at.header, kv: at.kv }];
+      await using watch = client.watch(key, { startRevision: at.next, signal: bounds.signal });
       leads: for await (const batch of watch) {
         for (const { type, kv } of batch.events) {
           if (type === "delete") break leads;
-          sent = kv;
-          yield { header: batch.header, kv };
+          sent = { key, modRevision: kv.modRevision };
+          yield [{ header: batch.header, kv }];
         }
       }
     } catch (error) {

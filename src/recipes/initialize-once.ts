@@ -1,10 +1,12 @@
+import { onceAborted } from "../base/abort.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
 import { check, func, object, positive, type Shape } from "../base/shapes.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
-import { Bounds, clientShape } from "./bounds.ts";
-import { type Held, HOLD, type HoldOptions, takeLockWithin } from "./held.ts";
+import { Bounds, clientShape, type WaitOptions } from "./bounds.ts";
+import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from "./held.ts";
 
 export interface InitializeOptions extends HoldOptions {
   /**
@@ -27,6 +29,10 @@ const OPTIONS: Shape<InitializeOptions> = object({ ...HOLD, forgetAfter: positiv
  * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
  * `SESSION_LOST` with outcome "unknown" if `fn` has run, but another process may have taken over before the key was
  * written.
+ *
+ * `timeoutMs` and `signal` limit the wait for other processes. Once `fn` has returned, they do not prevent the write of
+ * the key. So **a return means that the job is finished**: if `fn` stops early because its `signal` has aborted, it must
+ * throw. Errors after `fn` has returned have the outcome "unknown".
  *
  * @example
  * await initializeOnce(client, "setup/v1", async ({ isOwner }) => {
@@ -52,24 +58,51 @@ export async function initializeOnce(
     (await bounds.persist((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
 
   if (await isDone()) return false;
-  await using lock = await takeLockWithin(client, marker, bounds, options);
-  if (await isDone()) return false;
-  await fn(lock);
+  const lock = await takeLockWithin(client, marker, bounds, options);
+  lock.session.hasJob = true;
+  let recording: Promise<boolean> | undefined;
+  try {
+    if (await isDone()) return false;
+    await fn(lock);
+    // The caller's limits are for waiting. They must not cancel the record of finished work, or it would run again.
+    recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
+  } finally {
+    if (recording === undefined) await lock[Symbol.asyncDispose]();
+  }
+  // In an outage, a caller that has given up waits only as long as the session lives. The record is retried without it.
+  const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
+  return await Promise.race([recording, outage]).catch(throwAfterJob);
+}
+
+function abortOf(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => onceAborted(signal, resolve));
+}
+
+/** Writes the marker, and retries until a member responds or the client closes. Returns whether it is this run's. */
+async function record(client: ClientView, marker: Uint8Array, lock: Held, ttl: number | undefined): Promise<boolean> {
+  using bounds = new Bounds(client, {});
   const mine = String(lock.token);
-  const lease = ttl === undefined ? ttl : (await bounds.persist((call) => client.lease.grant(ttl, call))).id;
-  const { succeeded } = await bounds.persist((call) =>
+  const write = (lease: LeaseId | undefined) => (call: WaitOptions) =>
     client
       .txn(call)
       .if(lock.isOwner(), compare.createRevision(marker, "=", 0))
       .then(op.put(marker, mine, { lease }))
-      .commit(),
-  );
-  if (succeeded) return true;
-  // An earlier attempt may have written the key, but its answer was lost. Otherwise another process has taken over.
-  const { kvs } = await bounds.persist((call) => client.get(marker, call));
-  if (kvs[0] !== undefined) return kvs[0].text() === mine;
-  throw new StoreError("SESSION_LOST", {
-    outcome: "unknown",
-    message: "quorate: the session was lost while initializing: another process may have taken over",
-  });
+      .else(op.get(marker))
+      .commit();
+  for (;;) {
+    const lease = ttl === undefined ? ttl : (await bounds.persist((call) => client.lease.grant(ttl, call))).id;
+    const written = await bounds.persist(write(lease)).catch((error: unknown) => {
+      // The new lease has expired during an outage.
+      if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
+    });
+    if (written === undefined) continue;
+    if (written.succeeded) return true;
+    // An earlier attempt may have written the key, but its response was lost. Otherwise another process has taken over.
+    const [found] = written.results[0].kvs;
+    if (lease !== undefined && found?.lease !== lease) await client.lease.revoke(lease).catch(() => {});
+    if (found !== undefined) return found.text() === mine;
+    throw new StoreError("SESSION_LOST", {
+      message: "quorate: the session was lost while initializing: another process may have taken over",
+    });
+  }
 }

@@ -62,12 +62,26 @@ export class Mutex extends Printable {
   }
 
   /**
+   * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` begins, and with `SESSION_LOST`
+   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new acquisition has a new signal, so
+   * read it after `lock()`. While the lock is not held, the signal is aborted.
+   */
+  get signal(): AbortSignal {
+    return this.#standing.signal;
+  }
+
+  /** Throws the reason of `signal` if the lock may be lost. It checks the clock, and sends no request. */
+  assertHeld(): void {
+    this.#standing.assertHeld();
+  }
+
+  /**
    * Waits for the lock. Lost connections and new leaders do not end the wait.
    *
    * Throws `SESSION_LOST` if the session ends during the wait. Throws `LOCK_RELEASED` if somebody deletes `key`. You
    * can lock again then, because the session still lives. Throws `CANCELLED` if `signal` aborts, and
    * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. Throws `INVALID_REQUEST` if a key below
-   * `<name>/` is on no lease, because such a key is data and not a lock.
+   * `<name>/` is on no lease, because such a key is data and not a lock, or if it belongs to a lock `<name>/<more>`.
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);

@@ -7,6 +7,7 @@ import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
 import { Bounds, clientShape, type WaitOptions } from "./bounds.ts";
+import { followKey } from "./follow-key.ts";
 import { HOLD_OPTIONS, type HoldOptions, TTL } from "./held.ts";
 import { Session } from "./session.ts";
 
@@ -102,9 +103,10 @@ export class Presence implements AsyncDisposable {
     for (;;) {
       const session = await bounds.persist((call) => Session.open(this.#client, { ttl: this.#ttl, ...call }));
       this.#session = session;
+      let revision: number;
       try {
         this.#closed.signal.throwIfAborted();
-        await this.#put(session.lease, bounds, before);
+        revision = await this.#put(session.lease, bounds, before);
       } catch (error) {
         // If the caller has given up, orphan the session, so that disposing of it waits only briefly for an answer.
         if (bounds.ended !== undefined) session.orphan();
@@ -112,7 +114,17 @@ export class Presence implements AsyncDisposable {
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
         throw error;
       }
-      onceAborted(session.signal, () => void this.#again(session.lease));
+      const stopFollowing = followKey(session, {
+        key: this.#key,
+        revision,
+        isOurs: ({ lease }) => lease === session.lease,
+        // The lease has no key any more. The end of its session starts the next registration.
+        lost: () => void session[Symbol.asyncDispose](),
+      });
+      onceAborted(session.signal, () => {
+        stopFollowing();
+        void this.#again(session.lease);
+      });
       return session;
     }
   }
@@ -125,21 +137,23 @@ export class Presence implements AsyncDisposable {
     });
   }
 
-  /** The first registration replaces an older key. Later ones do not replace the key of another process. */
-  async #put(lease: LeaseId, bounds: Bounds, before: LeaseId | undefined): Promise<void> {
+  /**
+   * The first registration replaces an older key. Later ones do not replace the key of another process. Returns a
+   * revision at which the key was on the lease.
+   */
+  async #put(lease: LeaseId, bounds: Bounds, before: LeaseId | undefined): Promise<number> {
     const [client, key, value] = [this.#client, this.#key, this.#value];
-    if (before === undefined) {
-      await bounds.persist((call) => client.put(key, value, { lease, ...call }));
-      return;
-    }
-    for (let isDone = false; !isDone; ) {
+    if (before === undefined)
+      return (await bounds.persist((call) => client.put(key, value, { lease, ...call }))).revision;
+    for (;;) {
       const [found] = (await bounds.persist((call) => client.get(key, call))).kvs;
       if (found !== undefined && found.lease !== before && found.lease !== lease) {
         throw new StoreError("SESSION_LOST", { message: "quorate: another process has registered the key" });
       }
       const isSame = compare.modRevision(key, "=", found?.modRevision ?? 0);
       const put = op.put(key, value, { lease });
-      isDone = (await bounds.persist((call) => client.txn(call).if(isSame).then(put).commit())).succeeded;
+      const { succeeded, revision } = await bounds.persist((call) => client.txn(call).if(isSame).then(put).commit());
+      if (succeeded) return revision;
     }
   }
 }
@@ -149,7 +163,8 @@ export class Presence implements AsyncDisposable {
  *
  * For this, `present` opens a session of its own. The session is lost if the process is suspended or cut off for longer
  * than `ttl`. `present` then opens a new session and puts the key again, unless another process has registered the key
- * meanwhile. For this check, which `set` makes too, the user needs the right to read the key.
+ * meanwhile. It does the same if somebody deletes the key. For these checks, which `set` makes too, the user needs
+ * permission to read the key.
  *
  * `signal` and `timeoutMs` apply to the first registration. Throws `INVALID_REQUEST`, `CANCELLED`, `DEADLINE_EXCEEDED`,
  * and the errors of a write.

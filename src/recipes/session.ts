@@ -1,11 +1,13 @@
 import { toHex } from "../base/bytes.ts";
+import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
 import { check, leading, object, type Shape, shape } from "../base/shapes.ts";
 import { CALL, leaseShape, type RequestOptions } from "../client/kv.ts";
-import type { KeepAlive } from "../client/lease.ts";
+import type { KeepAlive, KeepAliveAnswer } from "../client/lease.ts";
 import type { ClientView } from "../client/namespace.ts";
+import { CLOSED } from "../protocol/channel.ts";
 import { clientShape } from "./bounds.ts";
 
 /** `signal` and `timeoutMs` apply to opening the session, not to its life. */
@@ -30,6 +32,10 @@ const OPTIONS: Shape<SessionOptions> = object({ ...CALL, ttl: ttlShape, lease: l
 export const sessionShape: Shape<Session> = leading("a session", "assertHeld", "orphan");
 
 const TTL = 60;
+
+type SessionLease = Pick<KeepAliveAnswer, "id" | "ttl" | "deadline">;
+
+const closing = (): StoreError => new StoreError("CANCELLED", { message: CLOSED });
 
 /**
  * A lease that is renewed until you close the session. Lost connections and new leaders do not end it. When the session
@@ -57,15 +63,37 @@ export class Session implements AsyncDisposable {
    * @internal
    */
   readonly holder: string;
+  /**
+   * A function of the application runs under this session, and the session is closed when the function ends.
+   *
+   * @internal
+   */
+  hasJob: boolean = false;
   readonly #keepAlive: KeepAlive;
   readonly #abort = new AbortController();
+  /** Removes the session from the open sessions of its client. */
+  readonly #unregister: () => void;
+  readonly #closed = deferred<void>();
   #closing: Promise<void> | undefined;
+  /** False for a lease that the caller gave, and after `orphan()`: such a lease is meant to outlive the client. */
+  #endsWithClient: boolean;
 
-  private constructor(client: ClientView, lease: LeaseId, ttl: number, deadline: number, holder: string) {
+  private constructor(client: ClientView, { id: lease, ttl, deadline }: SessionLease, isGranted: boolean) {
+    const { random, holder, sessions } = client.host;
+    if (sessions.isClosing) throw closing();
     this.client = client;
     this.lease = lease;
     this.ttl = ttl;
-    this.holder = holder;
+    // Another session may have the same lease. After a lost answer, the value shows whose key is in the queue.
+    this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
+    this.#endsWithClient = isGranted;
+    this.#unregister = sessions.add({
+      abort: () => this.#end(this.#lost("quorate: the session ends because its client closes")),
+      revoke: async (graceOver) => {
+        if (this.hasJob) await Promise.race([this.#closed.promise, graceOver]);
+        if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();
+      },
+    });
     this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline } });
     void this.#keepAlive.ended.then((reason) => this.#lose(reason));
   }
@@ -79,16 +107,15 @@ export class Session implements AsyncDisposable {
     check(OPTIONS, options);
     const { ttl = TTL, lease, signal, timeoutMs } = options;
     const call = { signal, timeoutMs };
-    const { clock, random, holder } = client.host;
+    const { clock, sessions } = client.host;
+    if (sessions.isClosing) throw closing();
     if (lease === undefined) {
       const sentAt = clock.now();
       const granted = await client.lease.grant(ttl, call);
-      return new Session(client, granted.id, granted.ttl, sentAt + granted.ttl * 1000, holder);
+      return new Session(client, { ...granted, deadline: sentAt + granted.ttl * 1000 }, true);
     }
     if (lease === NO_LEASE) throw malformedRequest("the lease of a session must be a lease's id");
-    const { ttl: left, deadline } = await client.lease.keepAliveOnce(lease, call);
-    // Another session may have the same lease. After a lost answer, the value shows whose key is in the queue.
-    return new Session(client, lease, left, deadline, `${holder} ${toHex(random.bytes(3))}`);
+    return new Session(client, await client.lease.keepAliveOnce(lease, call), false);
   }
 
   toJSON(): unknown {
@@ -120,6 +147,7 @@ export class Session implements AsyncDisposable {
 
   /** Stops renewing the lease, but does not revoke it. Keys on the lease live on for up to one TTL. */
   orphan(): void {
+    this.#endsWithClient = false;
     this.#end(this.#lost("quorate: the session is orphaned"));
   }
 
@@ -145,6 +173,9 @@ export class Session implements AsyncDisposable {
       await this.client.lease.revoke(this.lease, { timeoutMs });
     } catch (error) {
       if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
+    } finally {
+      this.#unregister();
+      this.#closed.resolve();
     }
   }
 
@@ -154,7 +185,8 @@ export class Session implements AsyncDisposable {
   }
 
   #lose(cause: unknown): void {
-    this.#end(this.#lost(undefined, cause));
+    if (this.#closing === undefined) this.#unregister();
+    if (!this.#abort.signal.aborted) this.#end(this.#lost(undefined, cause));
   }
 
   #lost(message?: string, cause?: unknown): StoreError {

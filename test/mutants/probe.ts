@@ -4,8 +4,10 @@
  */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
+import { messageOf } from "../../src/base/errors.ts";
 import { type SimOptions, simulate } from "../fault-runs/simulate.ts";
 import { chaos } from "../raft/chaos.ts";
+import { checkProperty, type PropertyName, Violation } from "../recipes/programs/run.ts";
 import { caseOf } from "../small-scope/cases.ts";
 import { search } from "../small-scope/search.ts";
 import { promiseOf } from "./promises.ts";
@@ -17,6 +19,8 @@ export type Probe =
   | { readonly kind: "rule"; readonly file: string; readonly name: string }
   /** Small cases, in which every order of events is tried, by name. */
   | { readonly kind: "small"; readonly cases: readonly string[] }
+  /** Generated programs over the concurrency API. The failing program must shrink to a few steps. */
+  | { readonly kind: "property"; readonly name: PropertyName }
   /** Whole clusters. */
   | { readonly kind: "sim"; readonly seeds: readonly number[]; readonly options: Omit<SimOptions, "seed"> };
 
@@ -30,6 +34,7 @@ export interface Finding {
 }
 
 const CORE_STEPS = 3_000;
+const SHRUNK_STEPS_MAX = 6;
 /** Verdicts of a simulation that say little by themselves: another one that was broken too is named before them. */
 const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
 
@@ -49,6 +54,7 @@ export async function runProbe(probe: Probe): Promise<Finding> {
   }
   if (probe.kind === "rule") return ruleProbe(probe.file, probe.name);
   if (probe.kind === "small") return smallProbe(probe.cases);
+  if (probe.kind === "property") return propertyProbe(probe.name);
   for (const seed of probe.seeds) {
     const report = await simulate({ ...probe.options, seed, fragments: false });
     if (report.ok) continue;
@@ -65,6 +71,15 @@ export async function runProbe(probe: Probe): Promise<Finding> {
     return { verdict: promise === "" ? "crash" : "violation", promise, message, seed };
   }
   return { verdict: "ok", promise: "", message: "", seed: 0 };
+}
+
+async function propertyProbe(name: PropertyName): Promise<Finding> {
+  const { counterexample, errorInstance, seed } = await checkProperty(name);
+  if (counterexample === null) return { verdict: "ok", promise: "", message: "", seed: 0 };
+  const [steps] = counterexample;
+  const promise = `${messageOf(errorInstance)} (steps: ${steps.length})`;
+  const isFound = errorInstance instanceof Violation && steps.length <= SHRUNK_STEPS_MAX;
+  return { verdict: isFound ? "violation" : "crash", promise, message: `${promise}: ${JSON.stringify(steps)}`, seed };
 }
 
 async function smallProbe(names: readonly string[]): Promise<Finding> {

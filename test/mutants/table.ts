@@ -5,6 +5,7 @@
  */
 import type { FaultKind } from "../../src/testing/index.ts";
 import type { SimOptions } from "../fault-runs/simulate.ts";
+import type { PropertyName } from "../recipes/programs/run.ts";
 import type { Probe } from "./probe.ts";
 
 export interface Edit {
@@ -50,6 +51,13 @@ const cache = (id: string, what: string, name: string, edit: Edit): Mutant => ({
   what,
   edits: [edit],
   probe: { kind: "rule", file: "test/cli/code-cache.test.ts", name },
+});
+
+const property = (name: PropertyName, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  id,
+  what,
+  edits,
+  probe: { kind: "property", name },
 });
 
 const CRASHES: readonly FaultKind[] = ["kill", "power cut", "power cut of all", "torn batch", "kill of several"];
@@ -885,7 +893,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-same-name",
     what: "all sessions of a lease write the same value",
-    edits: [{ in: "Session.open", find: "toHex(random.bytes(3))", replace: '""' }],
+    edits: [{ in: "Session.constructor", find: "toHex(random.bytes(3))", replace: '""' }],
     probe: LOCKS,
   },
   {
@@ -1194,4 +1202,69 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
     probe: { kind: "rule", file: "test/replica/turns.test.ts", name: "repeats a refused command" },
   },
+  property("stm", "app-stm-twice", "overlapping reads of one key in an stm are sent twice", {
+    in: "Attempt.#read",
+    find: "this.#reading.get(name) ?? this.#begin([name])",
+    replace: "this.#reads.has(name) ? undefined : this.#begin([name])",
+  }),
+  property("stm", "app-stm-snapshot", "a read of an stm does not wait for the revision of the first read", {
+    in: "Attempt.#load",
+    find: "while (this.#pinning !== undefined) await this.#pinning;",
+    replace: "",
+  }),
+  property("stm", "app-stm-keys", "a key that an stm reads and writes takes two compares", {
+    in: "Attempt.#conflicts",
+    find: "if (!this.#reads.has(name))",
+    replace: "",
+  }),
+  property("initializeOnce", "app-once-limit", "the caller's limit cancels the record of a finished job", {
+    in: "initializeOnce",
+    find: "await fn(lock);",
+    replace: "await fn(lock); bounds.throwIfEnded();",
+  }),
+  property("locks", "app-holder-deleted", "a holder follows only its lease", {
+    in: "follow",
+    find: "kv !== undefined && isOurs(kv)",
+    replace: "true",
+  }),
+  property("locks", "app-holder-watch", "a holder does not watch its key", {
+    in: "follow",
+    find: 'check(type === "put" ? kv : undefined)',
+    replace: ";",
+  }),
+  property("present", "app-present-deleted", "a registered key that is deleted stays deleted", {
+    in: "Presence.#register",
+    find: "lost: () => void session[Symbol.asyncDispose]()",
+    replace: "lost: () => {}",
+  }),
+  property("iterators", "app-yield-list", "a loop over list() never yields", {
+    in: "iterate",
+    find: "slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-watch", "a loop over a watch never yields", {
+    in: "Watch.next",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-updates", "a loop over updates() never yields", {
+    in: "UpdateIterator.next",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-get", "a loop of serializable reads on an embedded member never yields", {
+    in: "InProcessChannel.answerNow",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-call", "a loop of other reads on an embedded member never yields", {
+    in: "InProcessChannel.call",
+    find: '=== "nothing" && this.#slice.isOver()',
+    replace: "=== undefined",
+  }),
+  property("iterators", "app-return", "return() waits behind a pending next()", {
+    in: "iterate",
+    find: "stop.abort();",
+    replace: "",
+  }),
 ];

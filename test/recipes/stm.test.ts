@@ -24,8 +24,9 @@ function compares(asked: readonly { readonly kind: string }[]): string[] {
 
 describe("an stm commits with etcd's compares", () => {
   const table: readonly (readonly [Isolation, string])[] = [
-    // a was read at revision 3, where its last write was 2; b and c are written, c without having been read.
-    ["SerializableSnapshot", "mod(a) equal 2, mod(b) equal 0, mod(b) less 4, mod(c) less 4"],
+    // a was read at revision 3, where its last write was 2; b and c are written, c without having been read. etcd also
+    // sends `mod(b) less 4`, which follows from `mod(b) equal 0`.
+    ["SerializableSnapshot", "mod(a) equal 2, mod(b) equal 0, mod(c) less 4"],
     ["Serializable", "mod(a) equal 2, mod(b) equal 0"],
     ["RepeatableReads", "mod(a) equal 2, mod(b) equal 0"],
     ["ReadCommitted", ""],
@@ -213,11 +214,9 @@ describe("an stm", () => {
     const { client } = await member();
     const big = "x".repeat(1_500_000);
     const keys = Array.from({ length: 24 }, (_, i) => `big/${i}`);
-    for (const key of keys) await client.put(key, big);
-    let attempts = 0;
     const ending = stm(client, async (tx) => {
       for (const key of keys) await tx.get(key);
-      if ((attempts += 1) === 1) await client.put(keys[0]!, "changed");
+      for (const key of keys) await client.put(key, big);
       tx.put("sum", "1");
     });
     expect(await failure(ending)).toMatchObject({ code: "RESULT_TOO_LARGE", outcome: "unknown" });

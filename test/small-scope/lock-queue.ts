@@ -3,11 +3,12 @@
  * answers, and end. They run the real code of a client's lock, or of the lock service of a member, and their requests go to a real state.
  */
 import { onceAborted } from "../../src/base/abort.ts";
-import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
+import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
 import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
+import { OpenSessions } from "../../src/client/open-sessions.ts";
 import { Watch } from "../../src/client/watch.ts";
 import type { Command } from "../../src/machine/command.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
@@ -350,7 +351,16 @@ class LiveProgram implements Live<ToProgram, View> {
     });
     const client = new Namespace(
       {
-        host: { clock, random, timeoutMs: 5_000, holder: "4312@web-7", isInProcess: false },
+        host: {
+          clock,
+          random,
+          timeoutMs: 5_000,
+          holder: "4312@web-7",
+          isInProcess: false,
+          prefix: EMPTY,
+          closed: new AbortController().signal,
+          sessions: new OpenSessions(clock),
+        },
         request: this.#ask,
         watch: (key, options, prefix) =>
           new Watch({ ...host, prefix, findAnother: async () => false, ended: () => {} }, key, options),

@@ -2,6 +2,8 @@
  * What a program may rely on, whichever way its client takes: within the process, over a WebSocket, over gRPC, or to a real etcd. Each
  * test runs on all of them and wants the same. Where etcd differs, the test says how, and docs/etcd-differences.md says why.
  */
+
+import { once } from "node:events";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
@@ -11,6 +13,7 @@ import { compare, op } from "../../src/client/txn.ts";
 import type { Watch } from "../../src/client/watch.ts";
 import { ConfigWatcher } from "../../src/recipes/config-watcher.ts";
 import { Election, observeElection } from "../../src/recipes/election.ts";
+import { takeLock } from "../../src/recipes/held.ts";
 import { initializeOnce } from "../../src/recipes/initialize-once.ts";
 import { Mutex } from "../../src/recipes/mutex.ts";
 import { Session } from "../../src/recipes/session.ts";
@@ -439,6 +442,36 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
         ),
       );
       expect((await client.get(`${at}n`)).kvs[0]?.text()).toBe("10");
+    });
+
+    it("an stm of 128 keys reads one revision, although its reads overlap with a write", async () => {
+      const keys = Array.from({ length: 128 }, (_, i) => `${at}${i}`);
+      const putAll = (value: string) =>
+        client
+          .txn()
+          .then(...keys.map((key) => op.put(key, value)))
+          .commit();
+      await putAll("old");
+      const versions: number[] = [];
+      await stm(client, async (txn) => {
+        const first = txn.getText(keys[0]!);
+        const writing = versions.length === 0 ? putAll("new") : undefined;
+        await new Promise(setImmediate);
+        const values = await Promise.all([first, ...keys.slice(1).map((key) => txn.getText(key))]);
+        await writing;
+        versions.push(new Set(values).size);
+        for (const [i, key] of keys.entries()) txn.put(key, `${values[i]}!`);
+      });
+      expect(new Set(versions)).toEqual(new Set([1]));
+      expect(new Set((await client.get(at, { prefix: true })).kvs.map((kv) => kv.text()))).toEqual(new Set(["new!"]));
+    });
+
+    it("a holder notices that its key is deleted", async () => {
+      await using lock = await takeLock(client, `${at}lock`, { ttl: 600 });
+      const aborted = once(lock.signal, "abort");
+      await client.delete(`${at}lock/`, { prefix: true });
+      await aborted;
+      expect(lock.signal.reason).toMatchObject({ code: "SESSION_LOST" });
     });
 
     it("a ConfigWatcher has the newest value, and initializeOnce runs once", async () => {

@@ -53,6 +53,8 @@ export interface Sought {
  */
 export type Deletion = (sought: readonly Sought[]) => Promise<Uint8Array | undefined>;
 
+const SLASH = 0x2f;
+
 export type QueueKind = "lock" | "election";
 
 export const NAMED: Readonly<Record<QueueKind, string>> = { lock: "a lock", election: "an election" };
@@ -98,7 +100,7 @@ export function createdAt(key: Uint8Array, createRevision: number): Compare {
 }
 
 /** Whether there is a new leader, or a new value of the leader, since an observer got `sent`. */
-export function isNewLeader(sent: KeyValue | undefined, kv: KeyValue): boolean {
+export function isNewLeader(sent: Pick<KeyValue, "key" | "modRevision"> | undefined, kv: KeyValue): boolean {
   // One transaction may write several candidates in one revision, so compare the keys too.
   return sent === undefined || sent.modRevision !== kv.modRevision || !equalBytes(sent.key, kv.key);
 }
@@ -115,16 +117,36 @@ export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | unde
   );
 }
 
+/** Throws if a caller must not wait for the key `before`, which is ahead of it in the queue. */
+export type MayWaitFor = (queueKey: QueueKey, before: KeyValue | undefined) => void;
+
+/**
+ * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as `a/b`
+ * in the queue of `a`. The caller itself may hold that lock, and would then wait for ever.
+ */
+export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined): void {
+  requireLease(queueKey, before);
+  const { kind, prefix } = queueKey;
+  const end = before?.key.lastIndexOf(SLASH) ?? 0;
+  if (before === undefined || end < prefix.length) return;
+  const [name, other] = [prefix.subarray(0, -1), before.key.subarray(0, end)].map(decodeUtf8);
+  throw malformedRequest(
+    `the ${kind} "${name}" would wait for "${other}", whose keys are in its queue: ` +
+      `give it a name that no other name begins with, such as "${name}/all"`,
+  );
+}
+
 /**
  * Waits until `key` is the oldest in the queue. `token` is its create revision. If the key is deleted, rejects with
  * `SESSION_LOST` if its lease has ended, else with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the error of
- * `requireLease`.
+ * `mayWaitFor`.
  */
 export async function waitUntilFirst(
   queueKey: QueueKey,
   token: Revision,
   ask: Ask,
   deletion: Deletion,
+  mayWaitFor: MayWaitFor,
 ): Promise<ResponseHeader> {
   const { kind, prefix, key, lease } = queueKey;
   const predecessor: RangeRequest = { ...first(prefix), sortOrder: "descend", maxCreateRevision: token - 1 };
@@ -133,7 +155,7 @@ export async function waitUntilFirst(
   for (;;) {
     const { header, result } = await ask(predecessor);
     const before = result.kvs[0];
-    requireLease(queueKey, before);
+    mayWaitFor(queueKey, before);
     if (before !== undefined) {
       // Watch only the key right before this one, so that its deletion wakes up one waiter and not all.
       const gone = await deletion([

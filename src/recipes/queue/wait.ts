@@ -36,12 +36,14 @@ export class Wait implements Disposable {
   #isHurried = false;
   #hasDone = false;
 
-  /** If `owner` aborts, the wait ends with `owner.reason`, or with `CANCELLED` if that reason is no `StoreError`. */
-  constructor(repeating: Repeating, { signal, timeoutMs }: WaitOptions, owner?: AbortSignal) {
+  /** If an owner aborts, the wait ends with its reason, or with `CANCELLED` if that reason is no `StoreError`. */
+  constructor(repeating: Repeating, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
     this.#repeating = repeating;
     const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
     this.#forget = [
-      onceAborted(owner, () => (StoreError.is(owner?.reason) ? this.end(owner.reason) : cancel(owner?.reason))),
+      ...owners.map((owner) =>
+        onceAborted(owner, () => (StoreError.is(owner?.reason) ? this.end(owner.reason) : cancel(owner?.reason))),
+      ),
       onceAborted(signal, () => cancel(signal?.reason)),
     ];
     if (timeoutMs !== undefined) {

@@ -15,6 +15,7 @@ import {
   first,
   firstOf,
   isQueueKeyLost,
+  type MayWaitFor,
   type QueueKey,
   type QueueResponse,
   queueOf,
@@ -65,6 +66,8 @@ export interface QueueCaller {
   /** Sends the request that deletes the key, even if the caller has lost its permission by then. Default: `send`. */
   readonly tidy?: Send | undefined;
   readonly deletion: Deletion;
+  /** Default: `requireLease`. */
+  readonly mayWaitFor?: MayWaitFor | undefined;
   /**
    * Revokes the lease, which also deletes the key. Resolves with true if the lease is revoked. This function is absent
    * if other callers may use the lease.
@@ -132,11 +135,12 @@ export class Waiters {
       const { stay, oldest, isFirst } = entered;
       caller.entered?.(stay);
       if (isFirst) return entered;
+      const { mayWaitFor = requireLease } = caller;
+      mayWaitFor(queueKey, oldest);
       if (waits) {
         const ask = asking(caller.wait, caller.send);
-        return { stay, header: await waitUntilFirst(queueKey, stay.sharedKey.token, ask, caller.deletion) };
+        return { stay, header: await waitUntilFirst(queueKey, stay.sharedKey.token, ask, caller.deletion, mayWaitFor) };
       }
-      requireLease(queueKey, oldest);
       if (await caller.wait.until(giveUp(stay))) return undefined;
     } catch (error) {
       if (!StoreError.is(error)) throw error;

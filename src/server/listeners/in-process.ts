@@ -6,6 +6,7 @@
 import { copyBytes } from "../../base/bytes.ts";
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
+import { TimeSlice } from "../../platform/time-slice.ts";
 import {
   type CallOptions,
   type Channel,
@@ -39,11 +40,14 @@ export class InProcessChannel implements Channel {
   readonly #calls: WaitingCalls<AbortController | undefined>;
   readonly #watching = new Map<WatchFlow, WatchReceiver>();
   readonly #closed = deferred<void>();
+  /** Many requests need no I/O here. A loop that polls with them must not starve the member. */
+  readonly #slice: TimeSlice;
   #isClosed = false;
 
   constructor(service: Answering, identity: Identity) {
     this.#service = service;
     this.#identity = identity;
+    this.#slice = TimeSlice.of(service.clock);
     this.#calls = new WaitingCalls({
       clock: service.clock,
       maxCalls: CALLS_MAX,
@@ -66,10 +70,16 @@ export class InProcessChannel implements Channel {
       const given = cancel === undefined ? options : { ...options, signal: cancel.signal };
       this.#service.answer(request, given, this.#identity, {
         resolve: (response) => {
-          if (this.#calls.end(call)) resolve({ header: ownHeader(response.header), result: copied(response.result) });
+          if (!this.#calls.end(call)) return;
+          const own = { header: ownHeader(response.header), result: copied(response.result) };
+          // A write has waited for the WAL, so the event loop has run.
+          const mustYield = ruleOf(request, "changes") === "nothing" && this.#slice.isOver();
+          resolve(mustYield ? this.#slice.next().then(() => own) : own);
         },
         reject: (error) => {
-          if (this.#calls.end(call)) reject(error);
+          if (!this.#calls.end(call)) return;
+          if (this.#slice.isOver()) void this.#slice.next().then(() => reject(error));
+          else reject(error);
         },
       });
     }) as Promise<Response<ResultOf<Q>>>;
@@ -77,6 +87,7 @@ export class InProcessChannel implements Channel {
 
   answerNow(request: RangeRequest): Response<RangeResult> | undefined {
     if (this.#isClosed) throw closed();
+    if (this.#slice.isOver()) return undefined;
     const response = this.#service.answerNow(request, this.#identity, true);
     return response === undefined ? undefined : { header: ownHeader(response.header), result: response.result };
   }

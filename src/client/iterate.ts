@@ -1,0 +1,50 @@
+import { onceAborted } from "../base/abort.ts";
+import { StoreError } from "../base/errors.ts";
+import type { Clock } from "../platform/clock.ts";
+import { TimeSlice } from "../platform/time-slice.ts";
+
+/**
+ * Makes an iterator of the public API from a source of batches. A plain async generator has two faults: `return()`
+ * queues behind a pending `next()`, and a loop over a batch never yields to the event loop.
+ *
+ * The signal that `batches` gets aborts when `signal` aborts, and when the caller leaves the iteration. In the first
+ * case the iteration rejects with `CANCELLED`. In the second case a pending `next()` resolves with `done`.
+ */
+export function iterate<T>(
+  clock: Clock,
+  signal: AbortSignal | undefined,
+  batches: (signal: AbortSignal) => AsyncIterable<Iterable<T>>,
+): AsyncGenerator<T, void, undefined> {
+  const slice = TimeSlice.of(clock);
+  const stop = new AbortController();
+  let isLeft = false;
+  async function* items(): AsyncGenerator<T, void, undefined> {
+    const forget = onceAborted(signal, () => stop.abort(signal?.reason));
+    try {
+      for await (const batch of batches(stop.signal)) {
+        for (const item of batch) {
+          if (slice.isOver()) await slice.next();
+          if (stop.signal.aborted) throw new StoreError("CANCELLED", { cause: stop.signal.reason });
+          yield item;
+        }
+      }
+    } catch (error) {
+      if (!isLeft) throw error;
+    } finally {
+      forget();
+    }
+  }
+  const generator = items();
+  const end = generator.return.bind(generator);
+  generator.return = (value) => {
+    isLeft = true;
+    stop.abort();
+    return end(value);
+  };
+  // `Readable.from` calls this instead of `return` if its stream is destroyed with an error.
+  generator.throw = async (error) => {
+    await generator.return();
+    throw error;
+  };
+  return generator;
+}

@@ -1,0 +1,52 @@
+/**
+ * The open sessions of one client. An embedded member revokes them when it closes. Otherwise the restarted application
+ * would wait a whole TTL for its own locks.
+ */
+import { deferred } from "../base/deferred.ts";
+import type { Clock } from "../platform/clock.ts";
+
+/** How long a function that runs under a lock gets to return after its signal has aborted. */
+const GRACE_MS = 1_000;
+
+export interface OpenSession {
+  abort(): void;
+  /** Never rejects, and has a timeout. `graceOver` resolves when running functions have had their time. */
+  revoke(graceOver: Promise<void>): Promise<void>;
+}
+
+export class OpenSessions {
+  /** No session may open any more. */
+  isClosing = false;
+  readonly #clock: Clock;
+  readonly #open = new Set<OpenSession>();
+  #revoking: Promise<void> | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns a function that removes the session. */
+  add(session: OpenSession): () => void {
+    this.#open.add(session);
+    return () => void this.#open.delete(session);
+  }
+
+  /** Returns undefined if there is nothing to wait for. Safe to call twice. */
+  revokeAll(): Promise<void> | undefined {
+    if (this.isClosing) return this.#revoking;
+    this.isClosing = true;
+    const open = [...this.#open];
+    if (open.length === 0) return undefined;
+    // Listeners of the signals may call this again, so the promise exists first.
+    const revoked = deferred<void>();
+    this.#revoking = revoked.promise;
+    for (const session of open) session.abort();
+    const grace = deferred<void>();
+    const timer = this.#clock.after(GRACE_MS, grace.resolve);
+    void Promise.all(open.map((session) => session.revoke(grace.promise))).then(() => {
+      timer.cancel();
+      revoked.resolve();
+    });
+    return this.#revoking;
+  }
+}

@@ -1,0 +1,90 @@
+import { onceAborted } from "../base/abort.ts";
+import { decodeUtf8 } from "../base/bytes.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
+import type { Revision } from "../base/ids.ts";
+import type { Timer } from "../platform/clock.ts";
+import { followKey } from "./follow-key.ts";
+import type { Session } from "./session.ts";
+
+/** A response that showed the holder's key. */
+export interface Confirmation {
+  readonly revision: number;
+  /** When the request was sent, in milliseconds of the client's monotonic clock. */
+  readonly sentAt: number;
+}
+
+/**
+ * The time from acquiring a lock or a leadership until it is released or lost. It is lost when the session ends, when
+ * the key is deleted, and when no read has confirmed the key for a whole TTL.
+ */
+export class Ownership {
+  /** The create revision of the key. */
+  readonly token: Revision;
+  /** The key is known to be deleted by somebody else. */
+  isDeleted = false;
+  readonly #session: Session;
+  readonly #key: Uint8Array;
+  readonly #abort = new AbortController();
+  readonly #stopFollowing: () => void;
+  readonly #forgetSession: (() => void) | undefined;
+  #deadline = 0;
+  #overdue: Timer | undefined;
+
+  constructor(session: Session, key: Uint8Array, token: Revision, { revision, sentAt }: Confirmation) {
+    this.token = token;
+    this.#session = session;
+    this.#key = key;
+    this.#confirmed(sentAt);
+    this.#stopFollowing = followKey(session, {
+      key,
+      revision,
+      isOurs: ({ createRevision }) => createRevision === token,
+      confirmed: (at) => this.#confirmed(at),
+      lost: () => this.deleted(),
+    });
+    const { signal } = session;
+    this.#forgetSession = onceAborted(signal, () => this.end(signal.reason));
+  }
+
+  /** Checks the clock too, because after a pause of this process the timers may not have run yet. */
+  get signal(): AbortSignal {
+    const session = this.#session;
+    if (!session.signal.aborted && session.client.host.clock.now() >= this.#deadline) this.#expire();
+    return this.#abort.signal;
+  }
+
+  assertHeld(): void {
+    const { signal } = this;
+    if (signal.aborted) throw forCaller(signal.reason);
+  }
+
+  deleted(): void {
+    this.isDeleted = true;
+    this.#lose("was deleted");
+  }
+
+  /** Only the first call has an effect. */
+  end(reason: StoreError): void {
+    this.#overdue?.cancel();
+    this.#stopFollowing();
+    this.#forgetSession?.();
+    this.#abort.abort(reason);
+  }
+
+  #confirmed(sentAt: number): void {
+    const { client, ttl } = this.#session;
+    const { clock } = client.host;
+    this.#deadline = sentAt + ttl * 1_000;
+    this.#overdue?.cancel();
+    this.#overdue = clock.after(this.#deadline - clock.now(), () => this.#expire());
+  }
+
+  #expire(): void {
+    this.#lose("could not be confirmed within the TTL");
+  }
+
+  #lose(why: string): void {
+    const message = `quorate: the key "${decodeUtf8(this.#key)}" ${why}: another process may have taken over`;
+    this.end(new StoreError("SESSION_LOST", { message, details: { leaseId: this.#session.lease } }));
+  }
+}
