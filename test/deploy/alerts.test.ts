@@ -6,6 +6,7 @@ import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import { writeEtcdRules } from "../field/support/etcd-mixin.ts";
 import {
@@ -144,6 +145,22 @@ test.skipIf(!hasPromtool)("QuorateDiffers fires when a member reports a state ha
   scrapes.check(["QuorateDiffers"], ',alertname="QuorateDiffers"');
 });
 
+test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes minutes to apply", async () => {
+  let pauseMs = 0;
+  const scrapes = await watched({
+    minutes: 6,
+    turns: { steps: 16, pauseMs: () => pauseMs },
+    load: (cluster, second) => {
+      if (second === 120) for (let i = 0; i < 200; i++) cluster.put(`many/${i}`);
+      if (second !== 130) return;
+      pauseMs = 30_000;
+      cluster.ask({ kind: "deleteRange", key: encodeUtf8("many/"), rangeEnd: encodeUtf8("many0") });
+    },
+  });
+  scrapes.check(["QuorateApplyStalled"], ',alertname="QuorateApplyStalled"');
+  expect([...scrapes.found]).toContain("ApplyStalled");
+});
+
 test.skipIf(!hasPromtool)("QuorateDescriptors and QuorateBusyLoop fire", () => {
   // A process that has nearly used up what it may open and works for long at a time, and its page for ten minutes.
   const program = `
@@ -190,6 +207,6 @@ test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
 
 test("each alert has its cause here", () => {
   const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
-  firing.push("QuorateDiffers");
+  firing.push("QuorateDiffers", "QuorateApplyStalled");
   expect(firing.sort()).toEqual([...alerts].sort());
 });

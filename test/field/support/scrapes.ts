@@ -16,6 +16,7 @@ import type { ProcessFigures } from "../../../src/figures/server/metrics.ts";
 import type { Logger } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { VitalsResult } from "../../../src/protocol/responses.ts";
+import type { ApplierTurns } from "../../../src/replica/applier.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld, type WorldOptions } from "../../../src/testing/world.ts";
@@ -131,6 +132,8 @@ export interface Scenario {
   /** What the system says of each process. */
   readonly process?: Partial<ProcessFigures>;
   readonly log?: Logger;
+  /** How fast members apply entries. Default: applying takes no virtual time. */
+  readonly turns?: ApplierTurns;
   /** Called once, after two minutes of normal load. */
   readonly cause?: (cluster: Cluster) => void;
   /** Called each five seconds from then on. */
@@ -162,7 +165,7 @@ export class Cluster {
     this.#begunAt = this.world.clock.wallNow();
   }
 
-  async open({ server, certificateDays = 90, process, log }: Scenario): Promise<void> {
+  async open({ server, certificateDays = 90, process, log, turns }: Scenario): Promise<void> {
     const clientCertificateEndsAt = this.#begunAt + certificateDays * DAY_MS;
     const members = NAMES.map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
     const opening = NAMES.map(async (name) => {
@@ -173,7 +176,7 @@ export class Cluster {
         ...server,
       };
       const metrics = new PlantedMetrics({ clientCertificateEndsAt, ...process });
-      this.servers.set(name, await Server.open(this.world.host(name).boot(log), options, metrics));
+      this.servers.set(name, await Server.open({ ...this.world.host(name).boot(log), turns }, options, metrics));
     });
     await this.world.settle(Promise.all(opening));
     await this.world.runFor(10_000);
