@@ -86,7 +86,10 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly jwtKeyFile?: string | undefined;
   /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
   readonly reroute?: Readonly<Record<string, string>> | undefined;
-  /** Gets the member's log. Default: nothing is logged, except a process warning while `Node.open` waits for peers. */
+  /**
+   * Gets the member's log. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
+   * one when the member stops by itself with an error.
+   */
   readonly log?: Logger | undefined;
   /** Ends `Node.open()` with `CANCELLED`, and leaves nothing open. It has no effect once the node is open. */
   readonly signal?: AbortSignal | undefined;
@@ -128,8 +131,11 @@ function withOwnCommand(error: unknown): unknown {
   return new StoreError(code, { outcome, message, cause, details: { ...details, command } });
 }
 
-/** The default logger. `Node.open` waits for its peers without a limit, so it must not wait in silence. */
-function warningsOnly(): Logger {
+/**
+ * The default logger. `Node.open` waits for its peers without a limit, so it must not wait in silence. A member must
+ * not stop in silence either: later calls fail with `STOPPED`, which does not say why.
+ */
+function warningsOnly(name: string): Logger {
   let last: string | undefined;
   return {
     ...silent,
@@ -138,6 +144,11 @@ function warningsOnly(): Logger {
       const warning = `quorate: Node.open waits for ${fields.waitingFor.join(", ")}: ${message}`;
       if (warning !== last) process.emitWarning(warning);
       last = warning;
+    },
+    error(fields, message) {
+      if (message !== "the member stops" || !("code" in fields && "error" in fields)) return;
+      const reason = String(fields.error).replace(/^quorate: /, "");
+      process.emitWarning(`quorate: the member ${name} stops: ${reason}`, { code: String(fields.code) });
     },
   };
 }
@@ -204,7 +215,7 @@ export class Node implements AsyncDisposable {
       token,
       skipWaitForPeers,
       join,
-      log = warningsOnly(),
+      log = warningsOnly(name ?? "default"),
       signal,
       insecure,
       tls,

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../src/base/deferred.ts";
 import {
   type Client,
@@ -10,11 +10,13 @@ import {
   initializeOnce,
   lead,
   Node,
+  type NodeOptions,
   present,
   Session,
   takeLock,
   withLock,
 } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../cli/run.ts";
 import { Stage } from "../recipes/member.ts";
 import { failure, outcome } from "../support/failure.ts";
@@ -129,6 +131,32 @@ describe("Node.open", () => {
     abort.abort();
     expect(await failure(opening)).toMatchObject({ code: "CANCELLED" });
     await openNode({ dir });
+  });
+});
+
+describe("a member that stops by itself", () => {
+  /** Another cluster dials a lone member, which stops. Returns the process warnings, and the member's error. */
+  async function stop(options: NodeOptions): Promise<{ readonly warnings: unknown[][]; readonly error: unknown }> {
+    const warned = vi.spyOn(process, "emitWarning").mockReturnValue();
+    onTestFinished(() => warned.mockRestore());
+    const listenPeerUrl = "ws://127.0.0.1:0";
+    const lone = await openNode({ name: "lone", listenPeerUrl, ...options });
+    const other = await openNode({ name: "other", listenPeerUrl });
+    await other.client().members.add([lone.peerUrl!], { isLearner: true });
+    const error = await lone.onStopped;
+    await other.close();
+    return { warnings: warned.mock.calls, error };
+  }
+
+  test("emits one process warning with the reason, if the application gave no log", async () => {
+    const { warnings, error } = await stop({});
+    expect(error).toMatchObject({ code: "CLUSTER_MISMATCH" });
+    const text = expect.stringMatching(/^quorate: the member lone stops: this member is alone.*member replace lone/);
+    expect(warnings).toEqual([[text, { code: "CLUSTER_MISMATCH" }]]);
+  });
+
+  test("emits no process warning if the application gave a log", async () => {
+    expect(await stop({ log: silent })).toMatchObject({ warnings: [], error: { code: "CLUSTER_MISMATCH" } });
   });
 });
 

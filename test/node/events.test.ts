@@ -25,7 +25,7 @@ test("a client logs lost and new connections, and not its quick calls", async ()
   await using client = await connect({ endpoints: listenClientUrl, log });
   await client.put("a", "1");
   await node.close();
-  node = await Node.open({ dir, listenClientUrl });
+  node = await openNode({ dir, listenClientUrl });
   subscribe("quorate:client", listen);
   onTestFinished(() => void unsubscribe("quorate:client", listen));
   await client.get("a");
@@ -47,7 +47,7 @@ test("a log that throws fails no call, and loses no connection", async () => {
   await using client = await connect({ endpoints: listenClientUrl, log });
   expect((await client.put("a", "1")).revision).toBe(2);
   await node.close();
-  node = await Node.open({ dir, listenClientUrl });
+  node = await openNode({ dir, listenClientUrl });
   expect(await client.getText("a")).toBe("1");
 });
 
