@@ -17,7 +17,8 @@ const rows = read("limits.md")
   .map((line) => line.slice(2, -2).split(" | "));
 
 /** The number at the start of a cell, such as "1.5 MiB" or "16,384". Seconds become milliseconds. */
-function written(cell: string): number {
+function written(cell: string): number | boolean {
+  if (cell === "`true`") return true;
   const [, digits = "", unit = ""] = /^([\d,.]*\d)(?: (\w+))?/.exec(cell) ?? [];
   return Number(digits.replaceAll(",", "")) * (UNITS[unit] ?? 1);
 }
@@ -26,6 +27,7 @@ function written(cell: string): number {
 function inCode(cell: string): unknown {
   const [, name = "", path] = /^\[?`(\w+)`(?:\]\((.+)\))?$/.exec(cell) ?? [];
   if (path === undefined) return SETTINGS[name];
+  if (read(path).includes(`${name} = true`)) return true;
   const literal = new RegExp(`\\b${name}(?:: number)?(?: =|:|[^\\n]* \\?\\?) (\\d[\\d_.]*)(?: << (\\d+))?(?:[;,]| })`);
   const [, digits, shift = "0"] = literal.exec(read(path)) ?? [];
   return digits === undefined ? undefined : Number(digits.replaceAll("_", "")) * 2 ** Number(shift);

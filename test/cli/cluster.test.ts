@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { engineOptions, memberEnvironment } from "../../src/cli/launcher.ts";
 import { connect } from "../../src/index.ts";
+import { httpUrl } from "../../src/protocol/urls.ts";
 import { isAlive, quorate, start, startCluster, temporaryDir } from "./run.ts";
 
 const gone = (pids: readonly number[]): Promise<void> =>
@@ -16,6 +17,15 @@ test("if a member's process cannot start, the command ends with the reason", asy
   const ran = await quorate(["cluster", "--base-port", "0", "--dir", temporaryDir()], { env });
   expect(ran).toMatchObject({ code: 1, stdout: "" });
   expect(ran.stderr).toContain("Error: spawn /gone/node ENOENT\n");
+});
+
+test("with --etcd-api=false, members serve quorate's client but not etcd's API", async () => {
+  const { ready } = await startCluster(temporaryDir(), "--nodes", "1", "--etcd-api=false");
+  const { clientUrl } = ready.members[0]!;
+  const body = JSON.stringify({ key: btoa("a") });
+  expect((await fetch(`${httpUrl(clientUrl)}/v3/kv/put`, { method: "POST", body })).ok).toBe(false);
+  await using client = await connect({ endpoints: clientUrl });
+  expect((await client.get("a")).count).toBe(0);
 });
 
 test("a cluster starts, serves every command, stops on one SIGTERM and finds everything again", async () => {

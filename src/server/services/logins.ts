@@ -41,7 +41,8 @@ const NO_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
 /** The most requests of unauthenticated callers that wait for a linearizable read. */
 const UNAUTHENTICATED_READS_MAX = 256;
 /** Logins over sockets may fill three quarters of the queue of passwords. The rest is for changes of users. */
-const HASHES_MAX = (3 * PASSWORDS_WAITING_MAX) / 4;
+const HASHES_SHARE = 0.75;
+const HASHES_MAX = HASHES_SHARE * PASSWORDS_WAITING_MAX;
 /** The most password checks for one address, so that a flood from one machine does not lock out the others. */
 const HASHES_PER_ADDRESS_MAX = 16;
 

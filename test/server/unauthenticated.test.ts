@@ -1,0 +1,102 @@
+/** Limits on the work that callers cause before they log in (docs/limits.md). Their memory is in client-memory.test.ts. */
+import { once } from "node:events";
+import { connect, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { NOBODY } from "../../src/protocol/identity.ts";
+import type { Request } from "../../src/protocol/requests.ts";
+import { TlsAcceptor } from "../../src/transport/node/tls.ts";
+import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
+import { outcome } from "../support/failure.ts";
+import { requestIn } from "../support/memory-exchange.ts";
+import { testSeed } from "../support/seed.ts";
+import { Story } from "../support/story.ts";
+import { enableUsers, PASSWORD } from "../support/users.ts";
+
+async function withUsers(nodes: number) {
+  const story = await new Story(testSeed(), { nodes }).ready();
+  await story.settle(enableUsers(await story.settle(story.cluster.client("root"))));
+  await story.world.runFor(1_000);
+  const server = story.cluster.server("n1")!;
+  const send = (request: Request, remote?: string): Promise<string> =>
+    outcome(server.handle(request, { timeoutMs: 60_000, remote }, NOBODY));
+  return { story, server, send };
+}
+
+test("at most 256 unauthenticated requests wait for the leader, and other callers still read", async () => {
+  const { story, server, send } = await withUsers(3);
+  const status = { kind: "authStatus" } as const;
+  const unauthenticated = Array.from({ length: 257 }, () => send(status));
+  const authenticated = outcome(server.handle(status, { timeoutMs: 60_000 }));
+  expect(await story.settle(Promise.all(unauthenticated))).toEqual([...Array(256).fill("done"), "TOO_MANY_REQUESTS"]);
+  expect([await story.settle(authenticated), await story.settle(send(status))]).toEqual(["done", "done"]);
+});
+
+test("all addresses together get 48 password checks, and an administrator can still add a user", async () => {
+  const { story, server, send } = await withUsers(1);
+  const login = (password: string, host: number): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
+  const logins = Array.from({ length: 49 }, (_, i) => login(`wrong ${i}`, i));
+  const added = outcome(server.handle({ kind: "userAdd", name: "new", password: PASSWORD }, { timeoutMs: 60_000 }));
+  expect(await story.settle(Promise.all(logins))).toEqual([...Array(48).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
+  expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
+});
+
+test("requests for /metrics that come close together share one page", async () => {
+  const story = await new Story(testSeed(), { nodes: 1 }).ready();
+  const server = story.cluster.server("n1")!;
+  const pages = vi.spyOn(server, "metricsPage");
+  const scrape = async (): Promise<number> => {
+    const call = await requestIn(story.world, "scraper", server.clientUrl!, {
+      ...{ method: "GET", path: "/metrics", headers: {} },
+    });
+    call.end();
+    return new Promise((resolve) => {
+      call.onHead = resolve;
+    });
+  };
+  const begunAt = story.now;
+  expect(await story.settle(Promise.all(Array.from({ length: 40 }, scrape)))).toEqual(Array(40).fill(200));
+  const made = pages.mock.calls.length;
+  expect(made).toBeLessThanOrEqual(1 + (story.now - begunAt) / 20);
+  // A later request never gets an old page.
+  expect(await story.settle(scrape())).toBe(200);
+  expect(pages).toHaveBeenCalledTimes(made + 1);
+});
+
+test("at most four TLS handshakes begin in one turn of the event loop, and the others follow", async () => {
+  const certificates = await CertificateFolder.make();
+  onTestFinished(() => certificates.remove());
+  const listener = await secureNetwork(certificates.member).listen({
+    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+  });
+  onTestFinished(() => listener.close());
+  const dial = async (): Promise<Socket> => {
+    const socket = connect(Number(new URL(listener.url).port), "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    await once(socket, "connect");
+    return socket;
+  };
+  const handshake = (socket: Socket): Promise<unknown> =>
+    once(
+      connectTls({ socket, rejectUnauthorized: false }).on("error", () => {}),
+      "secureConnect",
+    );
+  const sockets = await Promise.all(Array.from({ length: 9 }, dial));
+  // The listener accepts sockets in order. So after this handshake, it has accepted all of them.
+  await handshake(await dial());
+
+  const opened = vi.spyOn(TlsAcceptor.prototype, "open");
+  onTestFinished(() => opened.mockRestore());
+  const perTurn: number[] = [];
+  let turn = setImmediate(function count() {
+    perTurn.push(opened.mock.calls.length);
+    opened.mockClear();
+    turn = setImmediate(count);
+  });
+  onTestFinished(() => clearImmediate(turn));
+  await Promise.all(sockets.map(handshake));
+  const begun = [...perTurn, opened.mock.calls.length];
+  expect(begun.reduce((sum, count) => sum + count, 0)).toBe(9);
+  expect(Math.max(...begun)).toBeLessThanOrEqual(4);
+});
