@@ -94,6 +94,8 @@ export interface ListenOptions {
   readonly maxStrangers?: number;
   /** The memory for all connections. It also says which of them are unauthenticated. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
+  /** The most sockets. Further ones get `TOO_MANY_CONNECTIONS`. Default 10,000. */
+  readonly maxSockets?: number | undefined;
   /** The most unauthenticated connections. If there are more, one is closed: see `AddressQueue`. Default 1,024. */
   readonly maxUnauthenticated?: number | undefined;
   /** With false, no byte reaches the HTTP/2 code: such a connection is closed. Default true. */

@@ -156,6 +156,15 @@ describe("one port", () => {
     await closed;
   });
 
+  test("one connection too many is rejected, and the first one goes on", async () => {
+    const { listener, port } = await listen({ maxSockets: 1 });
+    const first = session(port);
+    expect(await ask(first)).toBe("200 HTTP/2");
+    const second = new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+    await expect(second).rejects.toMatchObject({ code: "TOO_MANY_CONNECTIONS" });
+    expect(await ask(first)).toBe("200 HTTP/2");
+  });
+
   test("who comes over HTTP/2 when there is no room is told so", async () => {
     const { port } = await listen({ sparesDescriptors: Number.MAX_SAFE_INTEGER });
     const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");

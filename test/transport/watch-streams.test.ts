@@ -235,6 +235,24 @@ describe("a watch stream", () => {
     expect(all.map(({ error }) => error?.code)).toEqual([undefined, undefined, "TOO_MANY_REQUESTS"]);
   });
 
+  test("one watcher too many ends its stream", async () => {
+    const { rig, served } = await open();
+    const heard = new Heard();
+    const stream = (await rig.channel()).watch(heard, { windowBytes: 64 << 20 });
+    for (let watchId = 0; watchId < 16_383; watchId++) stream.request(create);
+    await rig.quiet();
+    for (let watchId = 0; watchId < 16_383; watchId++) served[0]!.send({ created: true, watchId });
+    const errors = [];
+    for (const watchId of [16_383, 16_384]) {
+      await rig.quiet();
+      stream.request(create);
+      await rig.quiet();
+      errors.push(heard.error?.code);
+      if (heard.error === undefined) served[0]!.send({ created: true, watchId });
+    }
+    expect(errors).toEqual([undefined, "TOO_MANY_REQUESTS"]);
+  });
+
   test.each([0, -1, 1.5, 1 << 30])("a window of %d bytes is refused before it leaves", async (windowBytes) => {
     const { rig, served } = await open();
     const heard = new Heard();

@@ -526,7 +526,8 @@ class WebSocketListener implements Listener {
     if (!this.#sockets.has(socket)) return;
     // A new socket gets the lowest free descriptor. If that is a spared descriptor, there is no room.
     const number = descriptorOf(socket) ?? 0;
-    if (this.#sockets.size <= SOCKETS_MAX && number < descriptorLimit() - sparesDescriptors) return;
+    const { maxSockets = SOCKETS_MAX } = this.#options;
+    if (this.#sockets.size <= maxSockets && number < descriptorLimit() - sparesDescriptors) return;
     // Make room for the next attempt.
     for (const [stranger, since] of this.#strangers) {
       if (clock.now() - since < STRANGER_MS) break;
