@@ -4,7 +4,9 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { PassThrough } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
+import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { deferred } from "../../src/base/deferred.ts";
 import type { Node } from "../../src/index.ts";
 import { ResultRoom } from "../../src/kv/result-room.ts";
 import { runSlice } from "../../src/kv/slices.ts";
@@ -15,8 +17,10 @@ import { ReadScheduler } from "../../src/server/services/read-scheduler.ts";
 import { AddressQueue } from "../../src/transport/address-queue.ts";
 import { FROM_CLIENT, FrameWriter } from "../../src/transport/client-wire.ts";
 import { MemoryBudget } from "../../src/transport/memory-budget.ts";
+import { HandshakeReads } from "../../src/transport/node/handshake-reads.ts";
 import { ReadThrottle } from "../../src/transport/node/read-throttle.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
+import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { openClient, openNode } from "../support/node.ts";
 import { Member } from "../support/state.ts";
@@ -165,13 +169,114 @@ test("unauthenticated sockets are read in small pieces, in turn", async () => {
   const pieces: string[] = [];
   const ends = ["a", "b"].map((name) => {
     const socket = new PassThrough().end(Buffer.alloc(5_000));
-    throttle.add(socket);
+    throttle.add(socket, "host");
     socket.on("data", ({ length }: Buffer) => pieces.push(`${name} ${length}`));
     return once(socket, "end");
   });
   await Promise.all(ends);
   throttle.close();
   expect(pieces).toEqual(["a 2048", "b 2048", "a 2048", "b 2048", "a 904", "b 904"]);
+});
+
+test("addresses take turns at being read", async () => {
+  const throttle = new ReadThrottle(new NodeClock(), () => false);
+  const order: string[] = [];
+  const ends = ["a", "a", "a", "b"].map((address) => {
+    const socket = new PassThrough().end("x");
+    throttle.add(socket, address);
+    socket.on("data", () => order.push(address));
+    return once(socket, "end");
+  });
+  await Promise.all(ends);
+  throttle.close();
+  expect(order).toEqual(["a", "b", "a", "a"]);
+});
+
+test("the peer port reads in small pieces until the other side has proved itself", async () => {
+  const pieces: number[] = [];
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], isForPeers: true, onConnection() {} },
+    onRequest(exchange) {
+      exchange.onData = ({ length }) => void pieces.push(length);
+      exchange.onEnd = () => exchange.abort();
+    },
+  });
+  onTestFinished(() => listener.close());
+  const socket = socketTo(listener.url);
+  socket.write(`POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5000\r\n\r\n${"x".repeat(5_000)}`);
+  await closed(socket);
+  expect(Math.max(...pieces)).toBe(2_048);
+});
+
+test("an unauthenticated connection gets 16 pongs in a second", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const socket = new WebSocket(node.clientUrl!);
+  let pongs = 0;
+  socket.on("pong", () => void (pongs += 1));
+  await once(socket, "open");
+  // The member's second may end between two pings.
+  for (let i = 0; i < 33; i++) socket.ping();
+  const [, reason] = await once(socket, "close");
+  expect(String(reason)).toBe("too many pings");
+  expect(pongs).toBeGreaterThanOrEqual(16);
+});
+
+test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const bytes = deferred<number>();
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], budget, onConnection() {} },
+    onRequest: () => bytes.resolve(budget.bytes),
+  });
+  onTestFinished(() => listener.close());
+  const session = connectHttp2(httpUrl(listener.url));
+  onTestFinished(() => session.destroy());
+  session.request({ ":path": "/" }).on("error", () => {});
+  expect(await bytes.promise).toBeGreaterThan(16_384);
+  session.destroy();
+  await expect.poll(() => budget.bytes, { timeout: 30_000 }).toBe(0);
+});
+
+test("32 TLS handshakes are read at a time, and the others get their turn", async () => {
+  const reads = new HandshakeReads(new NodeClock());
+  const resumed = deferred<void>();
+  const paused = new Set<number>();
+  const sockets = Array.from({ length: 33 }, (_, i) => ({
+    destroyed: false,
+    _handle: { readStop: () => paused.add(i), readStart: () => paused.delete(i) && resumed.resolve() },
+  }));
+  for (const socket of sockets) reads.add(socket);
+  expect([...paused]).toEqual([0]);
+  await resumed.promise;
+  expect([...paused]).toEqual([1]);
+  for (const socket of sockets) reads.delete(socket);
+  expect(paused.size).toBe(0);
+});
+
+test("TLS clients connect while more than 32 handshakes are in progress", async () => {
+  const folder = await CertificateFolder.make();
+  onTestFinished(() => folder.remove());
+  const listener = await secureNetwork(folder.member).listen({
+    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+  });
+  onTestFinished(() => listener.close());
+  const network = secureNetwork(folder.client);
+  const dial = (): Promise<unknown> => network.dial(listener.url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+  expect(await Promise.all(Array.from({ length: 64 }, dial))).toHaveLength(64);
+});
+
+test("a connection that offers an upgrade with each request collects no listeners", async () => {
+  const warnings: string[] = [];
+  const note = ({ name }: Error): void => void warnings.push(name);
+  process.on("warning", note);
+  onTestFinished(() => void process.off("warning", note));
+  const socket = socketTo((await openNode()).clientUrl!);
+  for (let i = 0; i < 12; i++) {
+    socket.write("OPTIONS /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n");
+    await once(socket, "data");
+  }
+  expect(warnings).not.toContain("MaxListenersExceededWarning");
 });
 
 test("long reads share the steps of a turn, and half of the budget", async () => {

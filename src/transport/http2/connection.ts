@@ -51,6 +51,11 @@ const WINDOW_BYTES_MAX = 2 ** 31 - 1;
  * streams. If the settings named a limit, a client that reached it would wait for ever, and get no error.
  */
 const STREAM_OVERHEAD = 2_048;
+/**
+ * A stream of an unauthenticated connection counts more. When connections close, all their streams end in one turn of
+ * the event loop, so there must be few.
+ */
+const UNAUTHENTICATED_STREAM_BYTES = 16_384;
 /** The memory of a waiting reply, or of a part of a header block, besides its own bytes. */
 const FRAME_OVERHEAD = 256;
 /** The largest headers of a request, as in Node.js for HTTP/1.1. */
@@ -355,10 +360,11 @@ export class Http2Connection implements StreamOwner {
       remote: this.#o.remote,
       certificateName: this.#o.certificateName,
     } as const;
-    const stream = new Http2Stream(this, id, request, size);
+    const cost = size + (this.account.isUnauthenticated ? UNAUTHENTICATED_STREAM_BYTES : STREAM_OVERHEAD);
+    const stream = new Http2Stream(this, id, request, cost);
     stream.missingBytes = contentLength;
     this.#streams.set(id, stream);
-    this.account.buffer(size + STREAM_OVERHEAD);
+    this.account.buffer(cost);
     this.#guarded(stream, () => this.#o.onRequest(stream));
     if (endStream) this.#onWhole(stream);
   }
@@ -598,7 +604,7 @@ export class Http2Connection implements StreamOwner {
 
   #remove(stream: Http2Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    this.account.buffer(-stream.headerBytes - STREAM_OVERHEAD);
+    this.account.buffer(-stream.cost);
     this.#queuedBytes -= stream.bufferedBytes;
     stream.discard();
     this.#fresh.delete(stream);

@@ -27,7 +27,8 @@ export class Http2Stream implements HttpExchange {
   readonly id: number;
   readonly request: HttpRequest;
   readonly #owner: StreamOwner;
-  readonly headerBytes: number;
+  /** The memory that the connection's account holds for this stream, besides its response. */
+  readonly cost: number;
   /** The handler has ended the answer, or knows that the stream is lost. */
   isFinished = false;
 
@@ -64,12 +65,12 @@ export class Http2Stream implements HttpExchange {
   onAbort: () => void = ignore;
   onWritable: () => void = ignore;
 
-  constructor(owner: StreamOwner, id: number, request: HttpRequest, headerBytes: number) {
+  constructor(owner: StreamOwner, id: number, request: HttpRequest, cost: number) {
     this.#owner = owner;
     this.#pieceOverhead = owner.account.chunkOverhead;
     this.id = id;
     this.request = request;
-    this.headerBytes = headerBytes;
+    this.cost = cost;
   }
 
   get writable(): boolean {

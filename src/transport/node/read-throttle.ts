@@ -1,6 +1,7 @@
 /**
  * Reads from unauthenticated sockets in small pieces, in turn, and for at most a quarter of the time. Otherwise Node.js
- * would handle up to 2 MiB from each socket in one turn of the event loop.
+ * would handle up to 2 MiB from each socket in one turn of the event loop. Addresses take turns, so that a flood over
+ * many sockets does not delay the logins of other machines.
  */
 import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -19,18 +20,24 @@ type Source = Pick<Duplex, "on" | "off" | "read" | "readableLength" | "destroy" 
 
 interface Throttled {
   readonly socket: Source;
+  readonly address: string;
   readonly onReadable: () => void;
   readBytes: number;
+}
+
+/** The sockets of one address that have data. The two queues take turns. */
+interface Queues {
+  readonly short: Set<Throttled>;
+  readonly long: Set<Throttled>;
+  isShortsTurn: boolean;
 }
 
 export class ReadThrottle {
   readonly #clock: Clock;
   readonly #isExempt: (socket: Source) => boolean;
   readonly #sockets = new Map<Source, Throttled>();
-  /** Sockets with data. The two queues take turns. */
-  readonly #short = new Set<Throttled>();
-  readonly #long = new Set<Throttled>();
-  #isShortsTurn = true;
+  /** By address, in the order of their turns. */
+  readonly #queues = new Map<string, Queues>();
   #workedMs = 0;
   #isScheduled = false;
   #rest: Timer | undefined;
@@ -42,9 +49,9 @@ export class ReadThrottle {
   }
 
   /** While a stream has a listener for "readable", it emits "data" only when somebody calls `read`. */
-  add(socket: Source): void {
+  add(socket: Source, address: string): void {
     if (this.#sockets.has(socket)) return;
-    const throttled: Throttled = { socket, onReadable: () => this.#enqueue(throttled), readBytes: 0 };
+    const throttled: Throttled = { socket, address, onReadable: () => this.#enqueue(throttled), readBytes: 0 };
     this.#sockets.set(socket, throttled);
     socket.on("readable", throttled.onReadable);
     this.#enqueue(throttled);
@@ -54,8 +61,9 @@ export class ReadThrottle {
     const throttled = this.#sockets.get(socket);
     if (throttled === undefined) return;
     this.#sockets.delete(socket);
-    this.#short.delete(throttled);
-    this.#long.delete(throttled);
+    const queues = this.#queues.get(throttled.address);
+    queues?.short.delete(throttled);
+    queues?.long.delete(throttled);
     socket.off("readable", throttled.onReadable);
   }
 
@@ -65,7 +73,9 @@ export class ReadThrottle {
 
   #enqueue(throttled: Throttled): void {
     const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
-    if (!this.#short.has(throttled)) (isShort ? this.#short : this.#long).add(throttled);
+    const queues = this.#queues.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortsTurn: true };
+    this.#queues.set(throttled.address, queues);
+    if (!queues.short.has(throttled)) (isShort ? queues.short : queues.long).add(throttled);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     this.#clock.defer(this.#run);
@@ -88,11 +98,15 @@ export class ReadThrottle {
   };
 
   #next(): Throttled | undefined {
-    const isShort = this.#long.size === 0 || (this.#isShortsTurn && this.#short.size > 0);
-    this.#isShortsTurn = !isShort;
-    const queue = isShort ? this.#short : this.#long;
-    for (const throttled of queue) {
+    for (const [address, queues] of this.#queues) {
+      this.#queues.delete(address);
+      const isShort = queues.long.size === 0 || (queues.isShortsTurn && queues.short.size > 0);
+      queues.isShortsTurn = !isShort;
+      const queue = isShort ? queues.short : queues.long;
+      const [throttled] = queue;
+      if (throttled === undefined) continue;
       queue.delete(throttled);
+      this.#queues.set(address, queues);
       return throttled;
     }
     return undefined;

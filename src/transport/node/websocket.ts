@@ -25,7 +25,7 @@ import {
   parseAddress,
   parseListenAddress,
 } from "../address.ts";
-import { AddressQueue } from "../address-queue.ts";
+import { AddressQueue, hostOf } from "../address-queue.ts";
 import { type HttpExchange, sendAnswer, textAnswer } from "../exchange.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
@@ -38,6 +38,7 @@ import {
 } from "../network.ts";
 import { RefusalLog } from "../refusals.ts";
 import { certificateNameOf } from "./certificate-name.ts";
+import { HandshakeReads } from "./handshake-reads.ts";
 import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
@@ -47,6 +48,7 @@ import type { Tls, TlsAcceptor } from "./tls.ts";
 import { insecure, tlsFaultOf } from "./tls-failure.ts";
 
 const clock = new NodeClock();
+const ignore = (): void => {};
 
 /** How long the other side may take to answer a close. */
 const CLOSE_MS = 1_000;
@@ -57,6 +59,8 @@ const UNAUTHENTICATED_MAX = 1_024;
 const PIPELINED_MAX = 128;
 /** TLS handshakes that begin in one turn of the event loop. Each takes about a millisecond. */
 const HANDSHAKES_PER_TURN = 4;
+/** The most WebSocket pings of an unauthenticated connection in a second. Each pong costs a system call. */
+const PINGS_MAX = 16;
 /** The memory of a received chunk that waits in the library, besides its own bytes. */
 const CHUNK_OVERHEAD = 256;
 /** How long a request may take to arrive, and how long the caller may stop reading its answer. */
@@ -218,6 +222,7 @@ class WebSocketConnection implements Connection {
   readonly #stream: Socket;
   readonly account: MemoryAccount | undefined;
   #unsent: BufferGauge | undefined;
+  #pings = 0;
   #ended = false;
   #error: Error | undefined;
   onFrame: (frame: Uint8Array) => void = () => {};
@@ -251,7 +256,7 @@ class WebSocketConnection implements Connection {
     if (account !== undefined) this.#charge(account);
   }
 
-  /** Charges the message that is arriving, and the bytes that wait to be sent. */
+  /** Charges the message that is arriving, and the bytes that wait to be sent. Responds to pings. */
   #charge(account: MemoryAccount): void {
     const unsent = new BufferGauge(account);
     this.#unsent = unsent;
@@ -268,14 +273,18 @@ class WebSocketConnection implements Connection {
       arriving.set(bytes);
     });
     this.#stream.on("drain", () => unsent.wrote(0, this.bufferedBytes));
-    // The library has just written a pong, which has two bytes more.
-    this.#socket.on("ping", ({ length }) =>
-      unsent.wrote(Math.max(0, this.bufferedBytes - length - 2), this.bufferedBytes),
-    );
+    this.#socket.on("ping", (data) => {
+      if (account.isUnauthenticated && ++this.#pings > PINGS_MAX && !this.#ended) this.destroy("too many pings");
+      if (this.#ended) return;
+      const before = this.bufferedBytes;
+      this.#socket.pong(data);
+      unsent.wrote(before, this.bufferedBytes);
+    });
   }
 
   /** Call this every second. A socket reports no "drain" after short writes. */
   beat(): void {
+    this.#pings = 0;
     if (this.bufferedBytes === 0) this.#unsent?.set(0);
   }
 
@@ -369,6 +378,7 @@ class WebSocketListener implements Listener {
   /** Sockets that wait for their TLS handshake. */
   readonly #handshakes = new Set<Socket>();
   #begunHandshakes = 0;
+  readonly #handshakeReads = new HandshakeReads(clock);
   /** Sockets without `trust()` and without a request under way, oldest first. The value is the time since when. */
   readonly #strangers = new Map<Duplex, number>();
   /** The same sockets, if there is a `maxStrangers`. */
@@ -395,6 +405,8 @@ class WebSocketListener implements Listener {
     const upgrader = {
       noServer: true,
       clientTracking: false,
+      // `WebSocketConnection` responds to pings itself, so that it can limit them.
+      autoPong: false,
       perMessageDeflate: false,
       maxPayload: options.maxFrameBytes,
       closeTimeout: CLOSE_MS,
@@ -501,6 +513,8 @@ class WebSocketListener implements Listener {
   /** Whether the limits for unauthenticated connections do not apply. If so, the socket no longer counts as one. */
   #isExempt(socket: Duplex): boolean {
     if (this.#accounts.get(socket)?.isUnauthenticated === true) return false;
+    // The peer port has no logins. There, a socket is unauthenticated until it has passed the handshake of members.
+    if (this.#options.isForPeers === true && this.#strangers.has(socket)) return false;
     this.#unauthenticated.delete(socket);
     return true;
   }
@@ -509,8 +523,9 @@ class WebSocketListener implements Listener {
   #restrict(socket: Socket): void {
     if (this.#isExempt(socket)) this.#throttle.delete(socket);
     else {
-      this.#unauthenticated.add(socket, remoteOf(socket));
-      this.#throttle.add(socket);
+      const remote = remoteOf(socket);
+      this.#unauthenticated.add(socket, remote);
+      this.#throttle.add(socket, hostOf(remote));
     }
   }
 
@@ -555,6 +570,7 @@ class WebSocketListener implements Listener {
     this.#unauthenticated.delete(socket);
     this.#speaking.delete(socket as Socket);
     this.#handshakes.delete(socket as Socket);
+    this.#handshakeReads.delete(socket);
     this.#throttle.delete(socket);
     this.#refusedThrottle.delete(socket);
     this.#accounts.get(socket)?.close();
@@ -606,6 +622,7 @@ class WebSocketListener implements Listener {
   /** Continues with the encrypted socket in place of the plain one. */
   #secure(acceptor: TlsAcceptor, plain: Socket): void {
     const remote = remoteOf(plain);
+    this.#handshakeReads.add(plain);
     acceptor.open(plain, (socket, refusal) => {
       if (socket !== undefined) {
         const isSurplus = this.#surplus.has(plain);
@@ -658,13 +675,14 @@ class WebSocketListener implements Listener {
     this.#sockets.set(socket, connection);
     if (refusal !== undefined) {
       connection.refuseSoon(`${INSECURE}: ${refusal}`);
-      this.#refusedThrottle.add(socket);
+      this.#refusedThrottle.add(socket, hostOf(remoteOf(socket)));
     } else if (this.#surplus.has(socket)) connection.refuse(`${NO_ROOM}: no room for another connection`);
     else if (this.#closed !== undefined) connection.close();
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    socket.on("error", () => {});
+    // A connection may offer an upgrade with each request, and must not collect a listener for each.
+    socket.off("error", ignore).on("error", ignore);
     if (!asksForWebSocket(request)) {
       this.#answerPlainly(request, socket, head);
       return;
