@@ -4,6 +4,11 @@ import type { Request, TxnRequest } from "../protocol/requests.ts";
 
 /** The memory of a request in flight, besides its own bytes. */
 export const REQUEST_OVERHEAD = 1_024;
+/**
+ * A lease keep-alive up to this size passes even if the budget is full, unless its connection is unauthenticated.
+ * Otherwise other clients could make a lease expire. It is still charged.
+ */
+export const KEEP_ALIVE_BYTES = 64;
 /** The memory of a decoded operation or key-value, besides its own bytes. */
 const OBJECT_OVERHEAD = 256;
 /** Only so many key-values count with their overhead, so that the largest range still fits into the default budget. */

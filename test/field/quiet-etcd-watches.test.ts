@@ -37,6 +37,7 @@ class EtcdWatch {
       timeoutMs: Infinity,
       requireLeader: false,
       isGateway: false,
+      isKeepAlive: false,
       remote: "",
       account: unlimitedAccount(),
       apiVersion: "3.7",

@@ -79,6 +79,30 @@ test("a response above the budget is rejected in every protocol, and memory come
   }
 });
 
+test("lease keep-alives pass while the budget rejects other requests", async () => {
+  const node = await openNode({ maxClientMemoryBytes: 64 << 10 });
+  const client = await openClient({ endpoints: [node.clientUrl!] });
+  const { id } = (await node.client().request({ kind: "leaseGrant", ttl: 600 })).result;
+  // A message that never ends fills three quarters of the budget.
+  const [filler, hello] = [new WebSocket(node.clientUrl!), new FrameWriter(64)];
+  onTestFinished(() => filler.terminate());
+  hello.plain(FROM_CLIENT.hello, encodeClientHello());
+  await once(filler, "open");
+  filler.send(hello.finish());
+  await once(filler, "message");
+  filler.send(new Uint8Array(50_000), { fin: false });
+  filler.ping();
+  await once(filler, "pong");
+  await expect(client.get("a")).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS" });
+  expect((await client.request({ kind: "leaseKeepAlive", id })).result.ttl).toBe(600);
+  expect(await (await post(node, "/lease/keepalive", { ID: String(id) })).text()).toContain('"TTL":"600"');
+  using grpc = new GrpcClient(node.clientUrl!.replace("ws://", ""));
+  const stream = grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", ["LeaseKeepAliveRequest", "LeaseKeepAliveResponse"]);
+  stream.write({ ID: String(id) });
+  expect((await stream[Symbol.asyncIterator]().next()).value).toMatchObject({ TTL: "600" });
+  stream.cancel();
+});
+
 test("an unauthenticated request above 8 KiB is rejected before it is decoded", async () => {
   const node = await openNode();
   await enableUsers(node.client());

@@ -199,7 +199,15 @@ test("replayed events are stamped with their last revision: clients go on from t
       close() {},
     }),
   });
-  const caller = { timeoutMs: 1, requireLeader: false, apiVersion: "", userAgent: "", isGateway: false, identity: 0 };
+  const caller = {
+    timeoutMs: 1,
+    requireLeader: false,
+    apiVersion: "",
+    userAgent: "",
+    isGateway: false,
+    isKeepAlive: false,
+    identity: 0,
+  };
   const call = { ...caller, remote: "", account: unlimitedAccount(), writable: true, end() {} };
   const serving = watchHandler(service).open({ ...call, send: (response) => sent.push(response) });
   serving.receive({ kind: "create", key: bytes("a") });

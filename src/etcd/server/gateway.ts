@@ -71,7 +71,7 @@ export class Gateway {
         refuse(exchange, new GrpcError(GRPC.UNIMPLEMENTED, "Method Not Allowed"), 405);
         return;
       }
-      const caller = callerOf(exchange, this.#o.service, true);
+      const caller = callerOf(exchange, this.#o.service, handler, true);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {

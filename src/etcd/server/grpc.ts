@@ -48,7 +48,7 @@ export class GrpcListener {
     try {
       const handler = this.#byPath.get(path);
       if (handler === undefined) throw this.#unknown(path);
-      const caller = callerOf(exchange, this.#o.service, false);
+      const caller = callerOf(exchange, this.#o.service, handler, false);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {

@@ -20,6 +20,8 @@ export interface Caller {
   readonly remote: string;
   /** The memory of the caller's connection. */
   readonly account: MemoryAccount;
+  /** The call is a stream of lease keep-alives. See `KEEP_ALIVE_BYTES`. */
+  readonly isKeepAlive: boolean;
 }
 
 /** A large answer in parts. Each part is encoded when it is taken. */

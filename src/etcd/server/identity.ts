@@ -1,13 +1,19 @@
 import { StoreError } from "../../base/errors.ts";
 import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
 import type { Service } from "../../server/service.ts";
-import { REQUEST_OVERHEAD } from "../../transport/costs.ts";
+import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD } from "../../transport/costs.ts";
 import type { HttpExchange, HttpRequest } from "../../transport/exchange.ts";
 import { timeoutOf } from "../framing.ts";
-import type { Caller } from "./handlers.ts";
+import { KEEP_ALIVE } from "../messages.ts";
+import type { Caller, GrpcHandler } from "./handlers.ts";
 
 /** Reads the headers of a call. The gateway's clients write `grpc-metadata-` before the names. Throws if the call is rejected. */
-export function callerOf({ request, account }: HttpExchange, service: Service, isGateway: boolean): Caller {
+export function callerOf(
+  { request, account }: HttpExchange,
+  service: Service,
+  { method }: GrpcHandler,
+  isGateway: boolean,
+): Caller {
   const { headers } = request;
   const named = (name: string): string | undefined => headers[isGateway ? `grpc-metadata-${name}` : name];
   const caller: Caller = {
@@ -19,16 +25,18 @@ export function callerOf({ request, account }: HttpExchange, service: Service, i
     identity: identityOf(named("token") ?? headers.authorization, request),
     remote: request.remote,
     account,
+    isKeepAlive: method.path === KEEP_ALIVE.path,
   };
   if (account.isUnauthenticated && service.isAuthenticated(caller.identity)) account.authenticate();
-  if (!account.hasRoom(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
+  admitRequest(service, caller, 0);
   if (caller.requireLeader && service.isWithoutLeader) throw new StoreError("NO_LEADER");
   return caller;
 }
 
 /** Throws if the member takes no request of `length` bytes from this caller now. */
-export function admitRequest(service: Service, { identity, account }: Caller, length: number): void {
+export function admitRequest(service: Service, { identity, account, isKeepAlive }: Caller, length: number): void {
   if (length > UNAUTHENTICATED_REQUEST_BYTES && !service.isAuthenticated(identity)) throw unauthenticated(identity);
+  if (isKeepAlive && length <= KEEP_ALIVE_BYTES && !account.isUnauthenticated) return;
   if (!account.hasRoom(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
 }
 

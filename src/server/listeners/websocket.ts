@@ -39,7 +39,7 @@ import {
   WINDOW_BYTES_MAX,
   writeLeader,
 } from "../../transport/client-wire.ts";
-import { REQUEST_OVERHEAD, requestCost } from "../../transport/costs.ts";
+import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD, requestCost } from "../../transport/costs.ts";
 import type { HttpExchange } from "../../transport/exchange.ts";
 import { decodeFrame } from "../../transport/frame.ts";
 import { type MemoryAccount, type MemoryBudget, unlimitedAccount } from "../../transport/memory-budget.ts";
@@ -463,8 +463,9 @@ class SocketSession {
     if ((flags & ~(CANCELLABLE | HAS_OPERATION)) !== 0) throw new RangeError("unknown flag of a call");
     const operation = (flags & HAS_OPERATION) === 0 ? undefined : readOperation(message);
     const { maxCalls, maxCallBytes, refuseBacklogBytes } = this.#limits;
+    const hasRoom = this.#account.hasRoom(REQUEST_OVERHEAD + message.length);
     if (
-      !this.#account.hasRoom(REQUEST_OVERHEAD + message.length) ||
+      (!hasRoom && (message.length > KEEP_ALIVE_BYTES || this.#account.isUnauthenticated)) ||
       this.#calls.size >= maxCalls ||
       this.#callBytes + message.length > maxCallBytes ||
       this.#backlog > refuseBacklogBytes
@@ -477,6 +478,7 @@ class SocketSession {
     try {
       this.#checkSize(message);
       request = decodeRequest(message, start);
+      if (!hasRoom && request.kind !== "leaseKeepAlive") throw new StoreError("TOO_MANY_REQUESTS");
       this.#guard?.(request, this.#identity, this.#isAuthenticated);
     } catch (error) {
       this.#fail(call, error);
