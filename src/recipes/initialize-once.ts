@@ -58,20 +58,24 @@ export async function initializeOnce(
     (await bounds.persist((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
 
   if (await isDone()) return false;
-  const lock = await takeLockWithin(client, marker, bounds, options);
-  lock.session.hasJob = true;
-  let recording: Promise<boolean> | undefined;
-  try {
-    if (await isDone()) return false;
-    await fn(lock);
-    // The caller's limits are for waiting. They must not cancel the record of finished work, or it would run again.
-    recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
-  } finally {
-    if (recording === undefined) await lock[Symbol.asyncDispose]();
+  for (;;) {
+    const lock = await takeLockWithin(client, marker, bounds, options);
+    lock.session.hasJob = true;
+    let recording: Promise<boolean> | undefined;
+    try {
+      if (await isDone()) return false;
+      // That read may have outlasted the lock. Then another process may be running the job.
+      if (lock.isLost) continue;
+      await fn(lock);
+      // The caller's limits are for waiting. They must not cancel the record of finished work, or it would run again.
+      recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
+    } finally {
+      if (recording === undefined) await lock[Symbol.asyncDispose]();
+    }
+    // In an outage, a caller that has given up waits only as long as the session lives. The record is retried without it.
+    const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
+    return await Promise.race([recording, outage]).catch(throwAfterJob);
   }
-  // In an outage, a caller that has given up waits only as long as the session lives. The record is retried without it.
-  const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
-  return await Promise.race([recording, outage]).catch(throwAfterJob);
 }
 
 function abortOf(signal: AbortSignal): Promise<void> {

@@ -158,6 +158,19 @@ describe("initializeOnce records a finished job", () => {
   });
 });
 
+test("initializeOnce does not start the job if it lost the lock while it read the marker", async () => {
+  const { stage, client } = await open(15);
+  const get = client.get.bind(client);
+  let reads = 0;
+  vi.spyOn(client, "get").mockImplementation(async (...call) => {
+    const response = await get(...call);
+    if (++reads === 2) await sleep(client.host.clock, 5_000).finally(partition(stage, "client0"));
+    return response;
+  });
+  const job = ({ assertHeld }: Held) => assertHeld();
+  expect(await stage.settle(initializeOnce(client, "setup", job, { ttl: 3 }))).toBe(true);
+});
+
 describe('after its function has run, no error says "rejected"', () => {
   test("lead", async () => {
     const { stage, client } = await open(10);
