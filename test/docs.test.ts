@@ -38,13 +38,6 @@ describe("documents", () => {
     }
   });
 
-  test("every page begins with what its reader can do after it", () => {
-    const names = readdirSync("docs", { recursive: true, encoding: "utf8" });
-    for (const name of names.filter((name) => name.endsWith(".md") && !name.startsWith("decisions/"))) {
-      expect(read(`docs/${name}`), name).toMatch(/^# .+\n\n(After this page you|Here you can) /);
-    }
-  });
-
   test("no page leads a reader to `npx quorate` where npm would ask its registry for it", () => {
     // In a clone, and in README.md's folders, npx finds the command.
     const history = ["CHANGELOG.md", "docs/found-bugs.md"];

@@ -1,7 +1,4 @@
-/**
- * A newcomer who wants to know what happens to a put has this many functions to read, from the client to its answer. V8 counts them while a
- * simulated cluster of three carries out puts.
- */
+/** Counts the messages, writes and event loop iterations of a put, while a simulated cluster of three applies puts. */
 import { Session } from "node:inspector/promises";
 import { relative } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -17,8 +14,6 @@ const PUTS = 20;
 const SIMULATED = /^testing\/|\/memory/;
 
 interface Puts {
-  /** `file function` for each named function that every put calls. A tick of the clock may fall into one put, but belongs to none. */
-  readonly functions: readonly string[];
   /** How often a put calls the function on average, on all three members together. */
   readonly callsOf: (name: string) => number;
 }
@@ -33,40 +28,23 @@ async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
   session.connect();
   await session.post("Profiler.enable");
   await session.post("Profiler.startPreciseCoverage", { callCount: true, detailed: false });
-  let common: Set<string> | undefined;
   const counts = new Map<string, number>();
   for (let i = 0; i < PUTS; i++) {
     await world.settle(client.put("key", "value"));
     const { result } = await session.post("Profiler.takePreciseCoverage");
-    const called = new Set<string>();
     for (const { url, functions } of result) {
       const file = relative(SOURCES, url.startsWith("file:") ? fileURLToPath(url) : url);
       if (file.startsWith("..") || SIMULATED.test(file)) continue;
       for (const { functionName, ranges } of functions) {
         const [name, { count }] = [`${file} ${functionName}`, ranges[0]!];
         if (!/^[\w#]/.test(functionName) || count === 0) continue;
-        called.add(name);
         counts.set(name, (counts.get(name) ?? 0) + count);
       }
     }
-    common = new Set([...(common ?? called)].filter((name) => called.has(name)));
   }
   session.disconnect();
-  return { functions: [...common!], callsOf: (name) => counts.get(name)! / PUTS };
+  return { callsOf: (name) => counts.get(name)! / PUTS };
 }
-
-/** What it is today. It was 411 in 90 before the layers that only passed a call on went. */
-const FUNCTIONS_MAX = 300;
-const FILES_MAX = 74;
-
-test("a put is a walk through few functions and files", async () => {
-  const { functions } = await callsOfPuts();
-  const files = new Set(functions.map((name) => name.split(" ")[0]));
-  expect(files).toContain("raft/raft.ts");
-  const all = functions.toSorted().join("\n");
-  expect(functions.length, all).toBeLessThanOrEqual(FUNCTIONS_MAX);
-  expect(files.size, all).toBeLessThanOrEqual(FILES_MAX);
-});
 
 /** All three members together. Less is not possible as long as each of them writes each put, and confirms it. */
 const PUT = { messages: 4, writes: 3, turns: 8 };

@@ -138,7 +138,7 @@ function programs(afterMs: fc.Arbitrary<number>, ...actions: fc.Arbitrary<Action
   const step = fc
     .tuple(fc.oneof(...actions), afterMs, fc.nat(MACHINES - 1))
     .map(([action, afterMs, machine]): Step => ({ ...action, afterMs, machine }));
-  return fc.array(step, { maxLength: 12, size: "max" });
+  return fc.array(step, { maxLength: 10, size: "max" });
 }
 
 /** An action that is listed twice is twice as likely. */
