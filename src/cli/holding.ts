@@ -2,7 +2,6 @@
 import { onceAborted } from "../base/abort.ts";
 import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
-import type { Revision } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import { Election, observeElection } from "../recipes/election.ts";
@@ -26,21 +25,21 @@ export async function holdLock(globals: Globals, name: string, words: readonly s
   await holding(globals, ttl, "session expired", async (client, session, { signal, timeoutMs }) => {
     const mutex = new Mutex(session, name);
     await waiting(client, session, name, mutex.lock({ signal }), (holder) => `${holder} holds the lock`);
-    using loss = new Loss(client, session, mutex.key, mutex.header!.revision);
+    const lost = mutex.signal;
     try {
-      if (words.length > 0) await runLocked(mutex, words, loss.signal);
+      if (words.length > 0) await runLocked(mutex, words, lost);
       else {
         // Do not print the value: etcdctl prints an empty line there, because its locks have no value.
         const request = { kind: "range", key: mutex.key, keysOnly: true } as const;
         await show(globals, client, request, "lock lost on init", timeoutMs);
-        await untilOver(signal, loss.signal);
+        await untilOver(signal, lost);
       }
     } catch (error) {
       // Throw this error, not a later one of the unlock. The lock ends with the session anyway.
-      if (!loss.signal.aborted) await mutex.unlock().catch(() => {});
+      if (!lost.aborted) await mutex.unlock().catch(() => {});
       throw error;
     }
-    loss.signal.throwIfAborted();
+    lost.throwIfAborted();
     await mutex.unlock();
   });
 }
@@ -50,16 +49,10 @@ export async function campaign(globals: Globals, name: string, proposal: string)
   await holding(globals, ELECTION_TTL, "elect: session expired", async (client, session, { signal, timeoutMs }) => {
     const election = new Election(session, name);
     await waiting(client, session, name, election.campaign(proposal, { signal }), (leader) => `${leader} leads`);
-    const revision = await show(
-      globals,
-      client,
-      { kind: "range", key: election.key },
-      "elect: session expired",
-      timeoutMs,
-    );
-    using loss = new Loss(client, session, election.key, revision);
-    await untilOver(signal, loss.signal);
-    loss.signal.throwIfAborted();
+    const lost = election.signal;
+    await show(globals, client, { kind: "range", key: election.key }, "elect: session expired", timeoutMs);
+    await untilOver(signal, lost);
+    lost.throwIfAborted();
     await election.resign();
   });
 }
@@ -129,53 +122,17 @@ async function waiting(
   }
 }
 
-/**
- * Prints the held key as `get` would, and returns the revision of the read. If the key no longer exists, fails with the
- * text `lost`.
- */
+/** Prints the held key as `get` would. If the key no longer exists, fails with the text `lost`. */
 async function show(
   globals: Globals,
   client: Client,
   request: RangeRequest,
   lost: string,
   timeoutMs: number,
-): Promise<Revision> {
+): Promise<void> {
   const response = await client.request(request, { timeoutMs });
   if (response.result.kvs.length === 0) fail("error", lost);
   await print(globals, response);
-  return response.header.revision;
-}
-
-/**
- * Aborts when the session ends or the key is deleted. The key is watched because a session notices a revoked lease only
- * with its next renewal.
- */
-class Loss implements Disposable {
-  readonly #lost = new AbortController();
-  readonly #over = new AbortController();
-
-  constructor(client: Client, session: Session, key: Uint8Array, revision: Revision) {
-    const lose = (): void => {
-      this.#lost.abort(new StoreError("SESSION_LOST", { details: { leaseId: session.lease } }));
-    };
-    if (session.signal.aborted) lose();
-    else session.signal.addEventListener("abort", lose, { once: true, signal: this.#over.signal });
-    // If the watch fails, the session still reports its end.
-    void this.#deleted(client, key, revision).then(lose, () => {});
-  }
-
-  get signal(): AbortSignal {
-    return this.#lost.signal;
-  }
-
-  async #deleted(client: Client, key: Uint8Array, revision: Revision): Promise<void> {
-    const watch = client.watch(key, { startRevision: revision + 1, noPut: true, signal: this.#over.signal });
-    for await (const { events } of watch) if (events.length > 0) return;
-  }
-
-  [Symbol.dispose](): void {
-    this.#over.abort();
-  }
 }
 
 /** Resolves when one of the signals aborts. */

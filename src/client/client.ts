@@ -27,7 +27,7 @@ import { Members, memberShape } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { type ClientOperation, Registrations } from "./once.ts";
-import { OpenSessions } from "./open-sessions.ts";
+import { OpenSessions, rejectClosed } from "./open-sessions.ts";
 import { endOf, isMemberTrouble, isRefusedHere, mayRetry, nextStep, pauseMs } from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
@@ -185,7 +185,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /** @internal */
   protected override answerNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
-    if (request.serializable !== true) return undefined;
+    if (request.serializable !== true || this.#closed) return undefined;
     const channel = this.#route.current;
     if (channel?.answerNow === undefined) return undefined;
     this.#begin(options);
@@ -371,12 +371,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return this.send(ownRequest(request), options, priority);
   }
 
-  /** @internal Throws `CANCELLED` at once if the client is closed or the signal has aborted. */
+  /** @internal Throws `CANCELLED` at once if the signal has aborted. */
   protected override send<Q extends Request>(
     request: Q,
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
+    if (this.#closed) return rejectClosed(this.#clock);
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const begunAt = this.#begin(options);
     const deadline = begunAt + timeoutMs;
@@ -570,6 +571,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /** Asks this member and no other. Use it only for requests that change nothing. */
   async #ask<Q extends Request>(endpoint: string, request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
     check(text, endpoint, "endpoint");
+    if (this.#closed) return rejectClosed(this.#clock);
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const deadline = this.#begin(options) + timeoutMs;
     for (let attempts = 1; ; attempts++) {

@@ -185,6 +185,7 @@ export class Node implements AsyncDisposable {
   readonly #server: Server;
   readonly #clients = new Set<Client>();
   readonly #world: ReturnType<typeof nodeWorld>;
+  #isClosing = false;
 
   private constructor(server: Server, world: ReturnType<typeof nodeWorld>) {
     this.#server = server;
@@ -329,6 +330,8 @@ export class Node implements AsyncDisposable {
       onClosed: () => this.#clients.delete(client),
     });
     this.#clients.add(client);
+    // A session that opens now would never be revoked.
+    if (this.#isClosing) void client.host.sessions.revokeAll();
     return client;
   }
 
@@ -343,6 +346,7 @@ export class Node implements AsyncDisposable {
    */
   async close(options: { readonly handOver?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
+    this.#isClosing = true;
     const revoking = [...this.#clients].flatMap(({ host }) => host.sessions.revokeAll() ?? []);
     if (revoking.length > 0) await Promise.all(revoking);
     // Calls under way get their answers while the server drains.

@@ -2,6 +2,7 @@
 import { StoreError } from "../base/errors.ts";
 import { leading, type Shape } from "../base/shapes.ts";
 import type { ClientView } from "../client/namespace.ts";
+import { rejectClosed } from "../client/open-sessions.ts";
 import { isMemberTrouble } from "../client/retry.ts";
 import { Wait, type WaitOptions } from "./queue/wait.ts";
 
@@ -13,12 +14,20 @@ export const clientShape: Shape<ClientView> = leading("a client", "get", "txn", 
 const LONGEST_PAUSE_MS = 1_000;
 
 export class Bounds extends Wait {
+  readonly #client: ClientView;
+
   /** If `session` aborts, the call ends with `SESSION_LOST`. If the client closes, it ends with `CANCELLED`. */
   constructor(client: ClientView, options: WaitOptions, session?: AbortSignal) {
     const { clock, random, closed } = client.host;
     const pauseMs = (attempts: number): number =>
       Math.min(LONGEST_PAUSE_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
     super({ clock, isTemporary: (error) => isTemporary(error, client), pauseMs }, options, session, closed);
+    this.#client = client;
+  }
+
+  override persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+    const { clock, closed } = this.#client.host;
+    return closed.aborted ? rejectClosed(clock) : super.persist(attempt);
   }
 }
 

@@ -87,7 +87,7 @@ export class Election extends Printable {
     return election;
   }
 
-  /** The fencing token: the create revision of `key`. `undefined` if this candidate does not lead. */
+  /** The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. `signal` shows a loss. */
   get token(): Revision | undefined {
     return this.#standing.token;
   }

@@ -73,7 +73,8 @@ async function follow({ client, ttl }: Session, followed: FollowedKey, bounds: B
     const sentAt = clock.now();
     try {
       const call = { signal, timeoutMs: Math.min(intervalMs, READ_MS_MAX) };
-      const { header, result } = await client.request({ kind: "range", key, keysOnly: true }, call, "urgent");
+      // Not `keysOnly`: etcd 3.7 then leaves out the lease.
+      const { header, result } = await client.request({ kind: "range", key }, call, "urgent");
       check(result.kvs[0]);
       if (signal.aborted) return;
       followed.confirmed?.(sentAt);

@@ -5,6 +5,7 @@ import { check, func, object, positive, type Shape } from "../base/shapes.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
+import { TTL_MAX } from "../lease/ttl.ts";
 import { Bounds, clientShape, type WaitOptions } from "./bounds.ts";
 import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from "./held.ts";
 
@@ -53,6 +54,8 @@ export async function initializeOnce(
   const { signal, timeoutMs, forgetAfter: ttl } = options;
   const marker = bytesOf(name, "name of an initialization");
   if (marker.length === 0) throw malformedRequest("an initialization needs a name");
+  // Otherwise only the record of the job would fail, and each call would run the job again.
+  if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
   using bounds = new Bounds(client, { signal, timeoutMs });
   const isDone = async (): Promise<boolean> =>
     (await bounds.persist((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;

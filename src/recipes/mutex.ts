@@ -51,7 +51,7 @@ export class Mutex extends Printable {
     this.key = this.#standing.queueKey.key;
   }
 
-  /** The fencing token: the create revision of `key`. `undefined` if the lock is not held. */
+  /** The fencing token: the create revision of `key`. `undefined` before `lock()` and after `unlock()`. `signal` shows a loss. */
   get token(): Revision | undefined {
     return this.#standing.token;
   }

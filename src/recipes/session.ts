@@ -7,6 +7,7 @@ import { check, leading, object, type Shape, shape } from "../base/shapes.ts";
 import { CALL, leaseShape, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, KeepAliveAnswer } from "../client/lease.ts";
 import type { ClientView } from "../client/namespace.ts";
+import { rejectClosed } from "../client/open-sessions.ts";
 import { CLOSED } from "../protocol/channel.ts";
 import { clientShape } from "./bounds.ts";
 
@@ -34,8 +35,6 @@ export const sessionShape: Shape<Session> = leading("a session", "assertHeld", "
 const TTL = 60;
 
 type SessionLease = Pick<KeepAliveAnswer, "id" | "ttl" | "deadline">;
-
-const closing = (): StoreError => new StoreError("CANCELLED", { message: CLOSED });
 
 /**
  * A lease that is renewed until you close the session. Lost connections and new leaders do not end it. When the session
@@ -80,7 +79,7 @@ export class Session implements AsyncDisposable {
 
   private constructor(client: ClientView, { id: lease, ttl, deadline }: SessionLease, isGranted: boolean) {
     const { random, holder, sessions } = client.host;
-    if (sessions.isClosing) throw closing();
+    if (sessions.isClosing) throw new StoreError("CANCELLED", { message: CLOSED });
     this.client = client;
     this.lease = lease;
     this.ttl = ttl;
@@ -108,7 +107,7 @@ export class Session implements AsyncDisposable {
     const { ttl = TTL, lease, signal, timeoutMs } = options;
     const call = { signal, timeoutMs };
     const { clock, sessions } = client.host;
-    if (sessions.isClosing) throw closing();
+    if (sessions.isClosing) return await rejectClosed(clock);
     if (lease === undefined) {
       const sentAt = clock.now();
       const granted = await client.lease.grant(ttl, call);

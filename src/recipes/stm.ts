@@ -14,6 +14,7 @@ import {
   type StoredKeyValue,
 } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
+import { rejectClosed } from "../client/open-sessions.ts";
 import { compare, type Op, op } from "../client/txn.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, DeleteRangeRequest, PutRequest } from "../protocol/requests.ts";
@@ -87,12 +88,12 @@ export interface StmResult<T> {
  * same keys take turns instead.
  *
  * `apply` may run many times, so it must change things only through its `Stm`. If it throws, nothing is written and
- * `stm` rejects with its error. A slow function may never commit while others write its keys often: after `maxAttempts`
- * runs, `stm` throws `TOO_MANY_CONFLICTS`, and nothing is written. Use a lock for such keys.
+ * `stm` rejects with its error. A call may never commit if others write its keys more often than it can read and commit
+ * them: after `maxAttempts` runs, `stm` throws `TOO_MANY_CONFLICTS`, and nothing is written. Use a lock for such keys.
  *
  * `apply` may use 128 different keys, and may both read and write each of them. With more, `stm` throws `TOO_MANY_OPS`.
- * It also throws the other errors of a transaction. `timeoutMs` limits the whole call. After an error with outcome
- * "unknown", the commit may have happened.
+ * It also throws the other errors of a transaction. `timeoutMs` covers all attempts, but does not interrupt `apply`.
+ * After an error with outcome "unknown", the commit may have happened.
  *
  * @example
  * await stm(client, async (tx) => {
@@ -110,7 +111,8 @@ export async function stm<T>(
   check(func(), apply, "the function of an stm");
   check(OPTIONS, options);
   const { isolation = "SerializableSnapshot", prefetch = [], maxAttempts = MAX_ATTEMPTS, timeoutMs } = options;
-  const { clock, random, prefix } = client.host;
+  const { clock, random, prefix, closed } = client.host;
+  if (closed.aborted) return await rejectClosed(clock);
   const first = [...new Set(prefetch.map((key) => keyName(key)))];
   const turnOn = (names: readonly string[]) =>
     new KeyTurn(
@@ -141,9 +143,9 @@ export async function stm<T>(
       if (run !== undefined) {
         if (turn === undefined && attempt.mayConflict) {
           turn = turnOn(attempt.written);
+          if (turn.ready === undefined) turn.expireAfter(turnMs);
           // Another call of this process is about to change these keys, so this commit would fail, or make that one fail.
-          if (turn.ready !== undefined) continue;
-          turn.expireAfter(turnMs);
+          else if (attempts < maxAttempts) continue;
         }
         const committed = await attempt.commit().catch((error: unknown) => throwCommitError(error, bounds));
         if (committed.succeeded) return { header: committed.header, result: run.result, attempts };

@@ -1,11 +1,14 @@
 import { spawn, spawnSync } from "node:child_process";
 import { existsSync, writeFileSync } from "node:fs";
+import { connect, createServer, type Socket } from "node:net";
 import { hostname } from "node:os";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Election } from "../../src/recipes/election.ts";
 import { Mutex } from "../../src/recipes/mutex.ts";
 import { Session } from "../../src/recipes/session.ts";
+import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 import { MAIN, type Running, start, temporaryDir } from "./run.ts";
 
@@ -196,4 +199,25 @@ describe("quorate elect", () => {
     listening.kill("SIGINT");
     expect(await listening.ended).toMatchObject({ code: 0, stderr: "" });
   });
+});
+
+test("lock notices that its key is deleted, although a compaction has removed the event", async () => {
+  const { client, endpoints } = await member();
+  const sockets: Socket[] = [];
+  let isPartitioned = false;
+  const proxy = createServer((near) => {
+    if (isPartitioned) return void near.destroy();
+    const far = connect(Number(endpoints.split(":")[1]), "127.0.0.1");
+    sockets.push(near, far);
+    pipeline(near, far, near, () => {});
+  });
+  const holder = start(["lock", "--endpoints", `127.0.0.1:${await listen(proxy)}`, "--ttl", "4", "job"]);
+  await holder.until(({ stdout }) => stdout.includes("job/"));
+  isPartitioned = true;
+  for (const socket of sockets) socket.destroy();
+  await client.delete("job/", { prefix: true });
+  await client.put("x", "");
+  await client.compact((await client.put("x", "")).revision);
+  isPartitioned = false;
+  expect(await holder.ended).toMatchObject({ code: 1 });
 });

@@ -86,6 +86,16 @@ describe("node.close()", () => {
     expect(await keysOf((await openNode({ dir })).client())).toEqual(["setup"]);
   });
 
+  test("lets no new client take a lock while it waits for a function", async () => {
+    const node = await openNode();
+    const job = (held: Held) => {
+      const stopped = aborted(held);
+      void node.close();
+      return stopped.then(() => outcome(takeLock(node.client(), "other", { ttl })));
+    };
+    expect(await withLock(node.client(), "m", job, { ttl })).toBe("CANCELLED");
+  });
+
   test("does not wait for ever for a function, not even for the one that has called it", async () => {
     const dir = temporaryDir();
     const node = await openNode({ dir });

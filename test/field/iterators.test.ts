@@ -1,7 +1,7 @@
 /** Loops over the client's iterators: they yield to the event loop, end when they are left, and pin no memory. */
 import { Readable } from "node:stream";
 import { describe, expect, test } from "vitest";
-import { type Client, ConfigWatcher, compare, observeElection, op, stm } from "../../src/index.ts";
+import { type Client, ConfigWatcher, compare, observeElection, op, Session, stm, withLock } from "../../src/index.ts";
 import { Stage } from "../recipes/member.ts";
 import { openClient, openNode } from "../support/node.ts";
 
@@ -78,6 +78,19 @@ test.each<readonly [string, (client: Client) => Promise<unknown>]>([
   await client.put("ready", "");
   expect(await timersRun(() => poll(client))).toBe(true);
   expect(await timersRun(() => poll(node.client({ exactlyOnce: false })))).toBe(true);
+});
+
+test.each<readonly [string, (client: Client) => Promise<unknown>]>([
+  ["get", (client) => client.get("a", { serializable: true })],
+  ["put", (client) => client.put("a", "")],
+  ["status", (client) => client.status("")],
+  ["stm", (client) => stm(client, () => {})],
+  ["withLock", (client) => withLock(client, "m", () => {})],
+  ["Session.open", (client) => Session.open(client)],
+])("timers run while a loop retries on a closed client: %s", async (_, call) => {
+  const client = (await openNode()).client();
+  await client.close();
+  expect(await timersRun(() => call(client).catch(() => {}))).toBe(true);
 });
 
 describe("return() ends an iterator that waits", () => {

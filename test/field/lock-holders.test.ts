@@ -158,6 +158,12 @@ describe("initializeOnce records a finished job", () => {
   });
 });
 
+test("initializeOnce does not start a job that it could not record", async () => {
+  const { client } = await member();
+  const call = initializeOnce(client, "setup", () => expect.fail("it runs"), { forgetAfter: 365 * 86_400_000 });
+  expect(await failure(call)).toMatchObject({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
+});
+
 test("initializeOnce does not start the job if it lost the lock while it read the marker", async () => {
   const { stage, client } = await open(15);
   const get = client.get.bind(client);

@@ -1,6 +1,6 @@
 /** `stm` as applications call it: reads overlap, many calls use one key, and functions are slow. */
 import { expect, test } from "vitest";
-import { type Stm, stm } from "../../src/index.ts";
+import { type Stm, stm, withLock } from "../../src/index.ts";
 import { sleep } from "../../src/platform/clock.ts";
 import { failure, member, Stage } from "../recipes/member.ts";
 
@@ -87,6 +87,24 @@ test.each([
   );
   await stage.world.settle(writing, 60_000);
   expect(end).toBe(expected);
+});
+
+test("a slow function commits once all writers take a lock", async () => {
+  const stage = await Stage.open(8);
+  const [{ client }, { client: writer }] = [await stage.client(), await stage.client()];
+  const writing = (async () => {
+    for (let i = 0; i < 100; i++) await withLock(writer, "locks/n", () => writer.put("n", "0"));
+  })();
+  const slow = (tx: Stm) => increment(tx).then(() => sleep(client.host.clock, 200));
+  expect((await stage.settle(withLock(client, "locks/n", () => stm(client, slow)))).attempts).toBe(1);
+  await stage.settle(writing);
+});
+
+test("a call that only shares a written key with another one commits in its last attempt", async () => {
+  const { client } = await member();
+  const copy = (from: string) => async (tx: Stm) => tx.put("to", (await tx.getText(from)) ?? "");
+  await Promise.all(["a", "b"].map((from) => stm(client, copy(from), { isolation: "Serializable", maxAttempts: 1 })));
+  expect((await client.get("to")).kvs[0]?.version).toBe(2);
 });
 
 test("a function that hangs in its turn does not stop the calls behind it", async () => {

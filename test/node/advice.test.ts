@@ -592,6 +592,7 @@ const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string
     "test/field/descriptors.test.ts",
     "240 clients of three members that may open 128 files: none ends, and who is too many is told so by name",
   ],
+  TOO_MANY_CONFLICTS: ["test/field/stm.test.ts", "a slow function commits once all writers take a lock"],
   TLS_FAILED: ["test/cli/certs.test.ts", "certs init makes what each machine needs"],
   PERMISSION_DENIED: [
     "test/ways/etcd.test.ts",

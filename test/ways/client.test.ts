@@ -4,7 +4,7 @@
  */
 
 import { once } from "node:events";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { leaseId } from "../../src/base/ids.ts";
@@ -16,6 +16,7 @@ import { Election, observeElection } from "../../src/recipes/election.ts";
 import { takeLock } from "../../src/recipes/held.ts";
 import { initializeOnce } from "../../src/recipes/initialize-once.ts";
 import { Mutex } from "../../src/recipes/mutex.ts";
+import { present } from "../../src/recipes/present.ts";
 import { Session } from "../../src/recipes/session.ts";
 import { stm } from "../../src/recipes/stm.ts";
 import { failure } from "../support/failure.ts";
@@ -464,6 +465,17 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       });
       expect(new Set(versions)).toEqual(new Set([1]));
       expect(new Set((await client.get(at, { prefix: true })).kvs.map((kv) => kv.text()))).toEqual(new Set(["new!"]));
+    });
+
+    it("a registered key stays as it is while it is confirmed", async () => {
+      const request = vi.spyOn(client, "request");
+      await using _ = await present(client, `${at}here`, "1", { ttl: 4 });
+      const read = async () => (await client.get(`${at}here`)).kvs[0]?.modRevision;
+      const first = await read();
+      const confirmations = () => request.mock.calls.filter(([, , priority]) => priority === "urgent").length;
+      await vi.waitFor(() => expect(confirmations()).toBeGreaterThan(1), 60_000);
+      request.mockRestore();
+      expect(await read()).toBe(first);
     });
 
     it("a holder notices that its key is deleted", async () => {
