@@ -42,6 +42,18 @@ test("all addresses together get 48 password checks, and an administrator can st
   expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
 });
 
+test("an address without a free password check is rejected whatever its password", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (password: string): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, "10.0.0.1:1");
+  expect(await story.settle(login(PASSWORD))).toBe("done");
+  const inFlight = Array.from({ length: 16 }, (_, i) => login(`wrong ${i}`));
+  const over = [login("wrong"), login(PASSWORD)];
+  expect(await story.settle(Promise.all(over))).toEqual(["TOO_MANY_REQUESTS", "TOO_MANY_REQUESTS"]);
+  await story.settle(Promise.all(inFlight));
+  expect(await story.settle(login(PASSWORD))).toBe("done");
+});
+
 test("requests for /metrics that come close together share one page", async () => {
   const story = await new Story(testSeed(), { nodes: 1 }).ready();
   const server = story.cluster.server("n1")!;

@@ -202,11 +202,14 @@ export class Logins {
     const bytes = encodeUtf8(password);
     if (bytes.length > PASSWORD_BYTES_MAX) return false;
     const proof = hmac(this.#ownKey, bytes);
+    const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
+    const address = remote === undefined || this.#fitting.has(name) ? undefined : hostOf(remote);
+    // Before the cache. Otherwise a rejection would show that a password is wrong, and guessing would cost no hash.
+    if (address !== undefined) this.#requireFreeHash(address);
     const last = user && this.#fitted.get(user.number);
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
       return true;
-    const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
-    if (remote !== undefined && !this.#fitting.has(name)) this.#admitHash(name, hostOf(remote));
+    if (address !== undefined) this.#addresses.set(name, address);
     const fitting = this.#fitting.get(name) ?? passwords.fits(password, user?.hash || NO_HASH);
     this.#fitting.set(name, fitting);
     const fits = await fitting.finally(() => {
@@ -218,10 +221,9 @@ export class Logins {
     return true;
   }
 
-  #admitHash(name: string, address: string): void {
+  #requireFreeHash(address: string): void {
     const same = [...this.#addresses.values()].filter((each) => each === address).length;
     if (this.#addresses.size >= HASHES_MAX || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
-    this.#addresses.set(name, address);
   }
 
   get #signer(): Parameters<typeof signToken>[1] {
