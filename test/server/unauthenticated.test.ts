@@ -5,6 +5,7 @@ import { connect as connectTls } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { NOBODY } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
+import { Host } from "../../src/testing/world.ts";
 import { TlsAcceptor } from "../../src/transport/node/tls.ts";
 import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
 import { outcome } from "../support/failure.ts";
@@ -30,6 +31,41 @@ test("at most 256 unauthenticated requests wait for the leader, and other caller
   const authenticated = outcome(server.handle(status, { timeoutMs: 60_000 }));
   expect(await story.settle(Promise.all(unauthenticated))).toEqual([...Array(256).fill("done"), "TOO_MANY_REQUESTS"]);
   expect([await story.settle(authenticated), await story.settle(send(status))]).toEqual(["done", "done"]);
+});
+
+test("a watch stream whose checks are rejected handles one waiting request in each turn", async () => {
+  const { story, server, send } = await withUsers(3);
+  const reads = Array.from({ length: 256 }, () => send({ kind: "authStatus" }));
+  const responses: boolean[] = [];
+  const watch = server.watch(
+    { writable: true, send: ({ canceled }) => void responses.push(canceled), ended() {} },
+    {},
+    NOBODY,
+  );
+  for (let i = 0; i < 3; i++) watch.request({ kind: "create", key: Uint8Array.of(1) });
+  // This runs all microtasks, but no turn of the simulated event loop.
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(responses.length).toBeLessThanOrEqual(1);
+  await story.settle(Promise.all(reads));
+  await story.world.runFor(1_000);
+  expect(responses).toEqual([true, true, true]);
+});
+
+test("a JSON Web Token with a wrong signature is verified once, however many requests use it", async () => {
+  const readJwt = vi.fn(() => undefined);
+  const { boot } = Host.prototype;
+  const booting = vi.spyOn(Host.prototype, "boot").mockImplementation(function (this: Host, log) {
+    return { ...boot.call(this, log), readJwt };
+  });
+  onTestFinished(() => booting.mockRestore());
+  const { story, server } = await withUsers(1);
+  // Over HTTP/2, each call has an identity of its own.
+  const [first, second] = [{ token: "a.b.c" }, { token: "a.b.c" }];
+  const calls = [first, first, second].map((identity) =>
+    outcome(server.handle({ kind: "range", key: Uint8Array.of(1) }, { timeoutMs: 60_000 }, identity)),
+  );
+  expect(await story.settle(Promise.all(calls))).toEqual(Array(3).fill("UNAUTHENTICATED"));
+  expect(readJwt).toHaveBeenCalledTimes(1);
 });
 
 test("all addresses together get 48 password checks, and an administrator can still add a user", async () => {

@@ -11,7 +11,7 @@ import type { Clock } from "../../platform/clock.ts";
 import { PASSWORD_BYTES_MAX, PASSWORDS_WAITING_MAX, type Passwords } from "../../platform/passwords.ts";
 import type { Random } from "../../platform/random.ts";
 import type { World } from "../../platform/world.ts";
-import { type Identity, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
+import { type Bearer, type Identity, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { hostOf } from "../../transport/address-queue.ts";
@@ -62,8 +62,13 @@ export class Logins {
   readonly #fitting = new Map<string, Promise<boolean>>();
   /** The address of each password check in `#fitting` that came over a socket. */
   readonly #addresses = new Map<string, string>();
-  /** Tokens that were just found invalid. A frame may have many requests, and a signature is slow to verify. */
+  /** Tokens that were just found to be no valid JWT. A frame may have many requests, and a signature is slow to verify. */
   readonly #invalid = new Set<string>();
+  /**
+   * Callers with such a token. A rejected request is checked again after a read, where no throttle limits the work. The
+   * keys for JWTs do not change while the member runs, so the result would be the same.
+   */
+  readonly #withoutJwt = new WeakSet<Bearer>();
   #unauthenticatedReads = 0;
   readonly #ownKey: Uint8Array;
   /** Logins refused since the start. */
@@ -122,7 +127,7 @@ export class Logins {
     const mayExpire = !isForOneCall || known === undefined;
     const { permissions } = users;
     if (known?.permissions === permissions && !(mayExpire && this.#isExpired(known))) return known.number;
-    const login = this.#read(identity.token);
+    const login = this.#read(identity);
     if (login === undefined || (mayExpire && this.#isExpired(login))) throw tokenOver();
     const user = "name" in login ? users.user(login.name) : users.withNumber(login.number);
     const isOver = "passwordNumber" in login && login.passwordNumber !== user?.passwordNumber;
@@ -136,24 +141,31 @@ export class Logins {
     return expiresAt < NEVER && expiresAt <= this.#o.clock.wallNow();
   }
 
-  #read(token: string): Login | undefined {
+  #read(bearer: Bearer): Login | undefined {
+    const { token } = bearer;
     const { signingKey } = this.#o.replica.machine.users;
     if (this.#signingKey !== signingKey || this.#tokens.size >= TOKENS_MAX) this.#tokens.clear();
-    if (this.#signingKey !== signingKey) this.#invalid.clear();
     this.#signingKey = signingKey;
     let login = this.#tokens.get(token);
     if (login === undefined) {
-      if (this.#invalid.has(token)) return undefined;
-      login = readToken(token, this.#signer) ?? this.#readJwt(token);
+      login = readToken(token, this.#signer) ?? this.#readJwt(bearer);
       if (login !== undefined) this.#tokens.set(token, login);
-      else if (this.#invalid.add(token).size === 1) void Promise.resolve().then(() => this.#invalid.clear());
     }
     return login;
   }
 
   /** A token without an end is refused: nobody could ever take it back. */
-  #readJwt(token: string): Login | undefined {
-    const { username, exp, nbf = 0 } = this.#o.readJwt?.(token) ?? {};
+  #readJwt(bearer: Bearer): Login | undefined {
+    if (this.#withoutJwt.has(bearer)) return undefined;
+    const { token } = bearer;
+    const claims = this.#invalid.has(token) ? undefined : this.#o.readJwt?.(token);
+    if (claims === undefined) {
+      this.#withoutJwt.add(bearer);
+      if (this.#invalid.size === 0) void Promise.resolve().then(() => this.#invalid.clear());
+      this.#invalid.add(token);
+      return undefined;
+    }
+    const { username, exp, nbf = 0 } = claims;
     if (typeof username !== "string" || typeof exp !== "number" || typeof nbf !== "number") return undefined;
     return nbf * 1_000 > this.#o.clock.wallNow() + AHEAD_MS ? undefined : { name: username, expiresAt: exp * 1_000 };
   }

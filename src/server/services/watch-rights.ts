@@ -63,7 +63,8 @@ export class WatchRights {
       ? replica.linearizable(deadline)
       : logins.linearizableForUnauthenticated(deadline)
     )
-      .catch(() => {})
+      // The read may be rejected at once. Without a pause, all requests that wait on all streams would run in one turn.
+      .catch(() => new Promise<void>((resolve) => clock.defer(resolve)))
       .then(() => {
         const refusal = this.#refusal(request);
         if (refusal === undefined) create();
