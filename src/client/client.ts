@@ -18,16 +18,17 @@ import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from
 import { Admission, type AdmissionLimits } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
-import { type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
+import { closedError, type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
 import { type ClientObserver, SLOW_MS, withLog } from "./events.ts";
 import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
+import { rejectYielding } from "./loops.ts";
 import { Members, memberShape } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { type ClientOperation, Registrations } from "./once.ts";
-import { OpenSessions, rejectClosed } from "./open-sessions.ts";
+import { OpenSessions } from "./open-sessions.ts";
 import { endOf, isMemberTrouble, isRefusedHere, mayRetry, nextStep, pauseMs } from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
@@ -194,7 +195,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /** @internal */
   protected override follow(key: string | Uint8Array, options: WatchOptions, prefix?: Uint8Array): Watch {
-    if (this.#closed) throw new StoreError("CANCELLED", { message: CLOSED });
+    if (this.#closed) throw closedError();
     const watch: Watch = new Watch(
       {
         clock: this.#clock,
@@ -377,7 +378,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    if (this.#closed) return rejectClosed(this.#clock);
+    if (this.#closed) return rejectYielding(this.#clock, closedError());
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const begunAt = this.#begin(options);
     const deadline = begunAt + timeoutMs;
@@ -557,10 +558,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#closed = true;
     this.#writes.close(CLOSED);
     this.#reads.close(CLOSED);
-    for (const end of [...this.#waits]) end(new StoreError("CANCELLED", { message: CLOSED }));
+    for (const end of [...this.#waits]) end(closedError());
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
-    this.#closing.abort(new StoreError("CANCELLED", { message: CLOSED }));
+    this.#closing.abort(closedError());
     this.#onClosed?.();
   }
 
@@ -571,7 +572,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /** Asks this member and no other. Use it only for requests that change nothing. */
   async #ask<Q extends Request>(endpoint: string, request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
     check(text, endpoint, "endpoint");
-    if (this.#closed) return rejectClosed(this.#clock);
+    if (this.#closed) return rejectYielding(this.#clock, closedError());
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const deadline = this.#begin(options) + timeoutMs;
     for (let attempts = 1; ; attempts++) {
@@ -587,7 +588,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /** Checks that the call may begin, and returns the time. */
   #begin({ signal }: RequestOptions): number {
-    if (this.#closed) throw new StoreError("CANCELLED", { message: CLOSED });
+    if (this.#closed) throw closedError();
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     return this.#clock.now();
   }

@@ -465,6 +465,6 @@ export function textOf(error: unknown): string {
   return messageOf(error).replace(/^quorate: /, "");
 }
 
-function closedError(): StoreError {
+export function closedError(): StoreError {
   return new StoreError("CANCELLED", { message: CLOSED });
 }

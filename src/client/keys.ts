@@ -12,7 +12,6 @@ import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pages.ts";
 import { Admission, type AdmissionLimits } from "./admission.ts";
-import { iterate } from "./iterate.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -46,6 +45,7 @@ import {
   type TtlOptions,
 } from "./kv.ts";
 import type { Leases } from "./lease.ts";
+import { iterate } from "./loops.ts";
 import type { OpenSessions } from "./open-sessions.ts";
 import { op, Txn } from "./txn.ts";
 import { reader, type Validator } from "./values.ts";

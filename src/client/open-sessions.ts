@@ -3,20 +3,10 @@
  * would wait a whole TTL for its own locks.
  */
 import { deferred } from "../base/deferred.ts";
-import { StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
-import { TimeSlice } from "../platform/time-slice.ts";
-import { CLOSED } from "../protocol/channel.ts";
 
 /** How long a function that runs under a lock gets to return after its signal has aborted. */
 const GRACE_MS = 1_000;
-
-/** An application may retry in a loop. That loop must not starve the rest of the shutdown. */
-export async function rejectClosed(clock: Clock): Promise<never> {
-  const slice = TimeSlice.of(clock);
-  if (slice.isOver()) await slice.next();
-  throw new StoreError("CANCELLED", { message: CLOSED });
-}
 
 export interface OpenSession {
   abort(): void;

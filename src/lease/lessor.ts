@@ -7,8 +7,8 @@
 import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId, NO_LEASE } from "../base/ids.ts";
+import { TTL_MAX } from "../protocol/requests.ts";
 import { Lease } from "./lease.ts";
-import { TTL_MAX } from "./ttl.ts";
 
 export interface LeaseRecord {
   readonly id: LeaseId;

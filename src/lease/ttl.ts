@@ -1,8 +1,6 @@
 /** The allowed TTLs of a lease, in seconds (etcd-semantics 5.2). */
 import { StoreError } from "../base/errors.ts";
-
-/** etcd's limit: about 285 years. */
-export const TTL_MAX = 9_000_000_000;
+import { TTL_MAX } from "../protocol/requests.ts";
 
 /** With a shorter TTL, a lease could expire while the members elect a leader. */
 export function minimumTtl(electionTimeoutMs: number): number {

@@ -253,3 +253,6 @@ export interface UserOptions {
   /** The user cannot log in with a password. */
   readonly noPassword?: boolean | undefined;
 }
+
+/** The longest TTL of a lease, in seconds. It is etcd's limit: about 285 years. */
+export const TTL_MAX = 9_000_000_000;

@@ -1,8 +1,8 @@
 /** When a call of a recipe ends, and which errors it survives. */
 import { StoreError } from "../base/errors.ts";
 import { leading, type Shape } from "../base/shapes.ts";
+import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { rejectClosed } from "../client/open-sessions.ts";
 import { isMemberTrouble } from "../client/retry.ts";
 import { Wait, type WaitOptions } from "./queue/wait.ts";
 
@@ -27,7 +27,7 @@ export class Bounds extends Wait {
 
   override persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
     const { clock, closed } = this.#client.host;
-    return closed.aborted ? rejectClosed(clock) : super.persist(attempt);
+    return closed.aborted ? rejectYielding(clock, closed.reason) : super.persist(attempt);
   }
 }
 

@@ -3,7 +3,6 @@ import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check, object, positive, type Shape, textOrBytes } from "../base/shapes.ts";
-import { iterate } from "../client/iterate.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -12,6 +11,7 @@ import {
   SIGNAL_OPTION,
   type StoredKeyValue,
 } from "../client/kv.ts";
+import { iterate } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { op } from "../client/txn.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";

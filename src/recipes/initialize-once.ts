@@ -5,7 +5,7 @@ import { check, func, object, positive, type Shape } from "../base/shapes.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
-import { TTL_MAX } from "../lease/ttl.ts";
+import { TTL_MAX } from "../protocol/requests.ts";
 import { Bounds, clientShape, type WaitOptions } from "./bounds.ts";
 import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from "./held.ts";
 

@@ -6,9 +6,8 @@ import { jsonOf } from "../base/printable.ts";
 import { check, leading, object, type Shape, shape } from "../base/shapes.ts";
 import { CALL, leaseShape, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, KeepAliveAnswer } from "../client/lease.ts";
+import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { rejectClosed } from "../client/open-sessions.ts";
-import { CLOSED } from "../protocol/channel.ts";
 import { clientShape } from "./bounds.ts";
 
 /** `signal` and `timeoutMs` apply to opening the session, not to its life. */
@@ -35,6 +34,8 @@ export const sessionShape: Shape<Session> = leading("a session", "assertHeld", "
 const TTL = 60;
 
 type SessionLease = Pick<KeepAliveAnswer, "id" | "ttl" | "deadline">;
+
+const closing = (): StoreError => new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
 
 /**
  * A lease that is renewed until you close the session. Lost connections and new leaders do not end it. When the session
@@ -79,7 +80,7 @@ export class Session implements AsyncDisposable {
 
   private constructor(client: ClientView, { id: lease, ttl, deadline }: SessionLease, isGranted: boolean) {
     const { random, holder, sessions } = client.host;
-    if (sessions.isClosing) throw new StoreError("CANCELLED", { message: CLOSED });
+    if (sessions.isClosing) throw closing();
     this.client = client;
     this.lease = lease;
     this.ttl = ttl;
@@ -107,7 +108,7 @@ export class Session implements AsyncDisposable {
     const { ttl = TTL, lease, signal, timeoutMs } = options;
     const call = { signal, timeoutMs };
     const { clock, sessions } = client.host;
-    if (sessions.isClosing) return await rejectClosed(clock);
+    if (sessions.isClosing) return await rejectYielding(clock, closing());
     if (lease === undefined) {
       const sentAt = clock.now();
       const granted = await client.lease.grant(ttl, call);

@@ -13,8 +13,8 @@ import {
   type RequestOptions,
   type StoredKeyValue,
 } from "../client/kv.ts";
+import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { rejectClosed } from "../client/open-sessions.ts";
 import { compare, type Op, op } from "../client/txn.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, DeleteRangeRequest, PutRequest } from "../protocol/requests.ts";
@@ -112,7 +112,7 @@ export async function stm<T>(
   check(OPTIONS, options);
   const { isolation = "SerializableSnapshot", prefetch = [], maxAttempts = MAX_ATTEMPTS, timeoutMs } = options;
   const { clock, random, prefix, closed } = client.host;
-  if (closed.aborted) return await rejectClosed(clock);
+  if (closed.aborted) return await rejectYielding(clock, closed.reason);
   const first = [...new Set(prefetch.map((key) => keyName(key)))];
   const turnOn = (names: readonly string[]) =>
     new KeyTurn(

@@ -3,7 +3,8 @@ import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../src/base/assert.ts";
 import { type LeaseId, leaseId, NO_LEASE } from "../../src/base/ids.ts";
 import { type LeaseRecord, Lessor, LessorLoader } from "../../src/lease/lessor.ts";
-import { effectiveTtl, minimumTtl, TTL_MAX } from "../../src/lease/ttl.ts";
+import { effectiveTtl, minimumTtl } from "../../src/lease/ttl.ts";
+import { TTL_MAX } from "../../src/protocol/requests.ts";
 import { testSeed } from "../support/seed.ts";
 import { MapRecords } from "./records.ts";
 

@@ -1,5 +1,6 @@
+/** What an application's loop over the client needs: it must yield to the event loop, and it must be able to end. */
 import { onceAborted } from "../base/abort.ts";
-import { StoreError } from "../base/errors.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
 
@@ -47,4 +48,11 @@ export function iterate<T>(
     throw error;
   };
   return generator;
+}
+
+/** For calls of a closed client. An application may retry in a loop, and that must not starve the rest of its shutdown. */
+export async function rejectYielding(clock: Clock, error: unknown): Promise<never> {
+  const slice = TimeSlice.of(clock);
+  if (slice.isOver()) await slice.next();
+  throw forCaller(error);
 }
