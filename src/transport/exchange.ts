@@ -94,6 +94,8 @@ export function serveReads(exchange: HttpExchange, read: (path: string) => Promi
     sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
     return;
   }
+  // Drop the body. Otherwise it would collect in memory, uncharged, until the response is ready.
+  exchange.onData = ({ length }) => exchange.consumed(length);
   read(path).then(
     (answer) => sendAnswer(exchange, answer),
     () => sendAnswer(exchange, textAnswer(500, "internal error\n")),

@@ -1,15 +1,23 @@
 /** Limits on the work that callers cause before they log in (docs/limits.md). Their memory is in client-memory.test.ts. */
 import { once } from "node:events";
+import { IncomingMessage } from "node:http";
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { decodeError, encodeClientHello, encodeRequest } from "../../src/protocol/codec.ts";
 import { NOBODY } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
+import { Dispatcher } from "../../src/server/services/dispatcher.ts";
 import { Host } from "../../src/testing/world.ts";
+import { ANSWER_HEADER, FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
+import { type HttpExchange, serveReads } from "../../src/transport/exchange.ts";
+import { decodeFrame } from "../../src/transport/frame.ts";
 import { TlsAcceptor } from "../../src/transport/node/tls.ts";
+import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
 import { outcome } from "../support/failure.ts";
 import { requestIn } from "../support/memory-exchange.ts";
+import { openNode } from "../support/node.ts";
 import { testSeed } from "../support/seed.ts";
 import { Story } from "../support/story.ts";
 import { enableUsers, PASSWORD } from "../support/users.ts";
@@ -147,4 +155,92 @@ test("at most four TLS handshakes begin in one turn of the event loop, and the o
   const begun = [...perTurn, opened.mock.calls.length];
   expect(begun.reduce((sum, count) => sum + count, 0)).toBe(9);
   expect(Math.max(...begun)).toBeLessThanOrEqual(4);
+});
+
+/** Sends the requests in one frame, without a login. Returns the codes of their errors. */
+async function errorsOfFrame(requests: readonly Request[]): Promise<string[]> {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const connection = await new WebSocketNetwork().dial(node.clientUrl!, { maxFrameBytes: 1 << 20, timeoutMs: 30_000 });
+  onTestFinished(() => connection.close("the test is over"));
+  const [hello, calls] = [new FrameWriter(64), new FrameWriter(64)];
+  hello.plain(FROM_CLIENT.hello, encodeClientHello());
+  await new Promise((resolve) => {
+    connection.onFrame = resolve;
+    connection.send(hello.finish());
+  });
+  const codes: string[] = [];
+  connection.onFrame = (frame) =>
+    decodeFrame(frame, (message) => {
+      if (message[0] === FROM_SERVER.error) codes.push(decodeError(message, ANSWER_HEADER).code);
+    });
+  for (const [i, request] of requests.entries()) calls.call(i, 30_000, false, undefined, encodeRequest(request));
+  connection.send(calls.finish());
+  await expect.poll(() => codes.length, { timeout: 30_000 }).toBe(requests.length);
+  return codes.sort();
+}
+
+const PUT = { kind: "put", key: Uint8Array.of(1), value: new Uint8Array(8_000) } as const;
+
+test("at most 64 KiB of an unauthenticated frame are decoded", async () => {
+  expect(await errorsOfFrame(Array(9).fill(PUT))).toEqual(["TOO_MANY_REQUESTS", ...Array(8).fill("UNAUTHENTICATED")]);
+});
+
+test("an unauthenticated request does not keep its frame in memory", async () => {
+  const answer = vi.spyOn(Dispatcher.prototype, "answer");
+  onTestFinished(() => answer.mockRestore());
+  await errorsOfFrame([PUT, { kind: "authenticate", name: "root", password: "wrong" }]);
+  const [, { encoded }] = answer.mock.calls.findLast(([{ kind }]) => kind === "authenticate")!;
+  expect(encoded!.buffer.byteLength).toBeLessThan(100);
+});
+
+/** Connects to a new listener that passes its requests to `onRequest`. */
+async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<Socket> {
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest },
+  });
+  const socket = connect(Number(new URL(listener.url).port), "127.0.0.1").on("error", () => {});
+  onTestFinished(() => {
+    socket.destroy();
+    return listener.close();
+  });
+  return socket;
+}
+
+const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n";
+
+test.for([
+  ["an unknown expectation", `${GET}Expect: other\r\n\r\n`, 417],
+  ["no host", "GET / HTTP/1.1\r\n\r\n", 400],
+] as const)("a request with %s is rejected, and counts as a pipelined request", async ([, request, status]) => {
+  const alone = await httpSocket(() => {});
+  alone.write(request);
+  expect(String(await once(alone, "data"))).toContain(`HTTP/1.1 ${status} `);
+  const pipelined = await httpSocket(() => {});
+  pipelined.resume().write(`${GET}\r\n`.repeat(128) + request);
+  await expect.poll(() => pipelined.destroyed, { timeout: 5_000 }).toBe(true);
+});
+
+test("the trailers of a request are dropped while its response waits", async () => {
+  const emit = vi.spyOn(IncomingMessage.prototype, "emit");
+  onTestFinished(() => emit.mockRestore());
+  let hasEnded = false;
+  const socket = await httpSocket((exchange) => {
+    exchange.onEnd = () => void (hasEnded = true);
+  });
+  socket.write(`${GET}Transfer-Encoding: chunked\r\n\r\n0\r\nName: value\r\n\r\n`);
+  await expect.poll(() => hasEnded, { timeout: 30_000 }).toBe(true);
+  expect(emit.mock.contexts.at(-1)).toMatchObject({ rawTrailers: [] });
+});
+
+test("the body of a request for a page is dropped while the page is not ready", async () => {
+  let hasEnded = false;
+  const socket = await httpSocket((exchange) => {
+    serveReads(exchange, () => new Promise(() => {}));
+    exchange.onEnd = () => void (hasEnded = true);
+  });
+  // More than the window of an exchange.
+  const body = "a".repeat(1_200_000);
+  socket.write(`${GET}Content-Length: ${body.length}\r\n\r\n${body}`);
+  await expect.poll(() => hasEnded, { timeout: 5_000 }).toBe(true);
 });

@@ -122,6 +122,8 @@ const FRAME_MESSAGES_MAX = 32_768;
 /** A message of an unauthenticated connection counts as this many, and one with a token to verify as 16 times more. */
 const UNAUTHENTICATED_WEIGHT = 32;
 const TOKEN_WEIGHT = 16 * UNAUTHENTICATED_WEIGHT;
+/** The most bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to check. */
+const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
 /** File descriptors that are reserved for the member: for its log, its state, snapshots, and other members. */
 export const NOT_FOR_CLIENTS = 56;
@@ -273,6 +275,8 @@ class SocketSession {
   #isReading = false;
   /** The weight of the messages so far in this frame. */
   #frameWeight = 0;
+  /** The bytes of the unauthenticated calls so far in this frame. */
+  #unauthenticatedBytes = 0;
   #silentBeats = 0;
   /** The user that the client has logged in as. */
   #identity: Identity;
@@ -343,6 +347,7 @@ class SocketSession {
     if (this.#greeted) this.#silentBeats = 0;
     this.#isReading = true;
     this.#frameWeight = 0;
+    this.#unauthenticatedBytes = 0;
     try {
       decodeFrame(frame, (message) => this.#onMessage(message));
     } catch (error) {
@@ -477,6 +482,12 @@ class SocketSession {
     let request: Request;
     try {
       this.#checkSize(message);
+      if (this.#account.isUnauthenticated) {
+        this.#unauthenticatedBytes += message.length;
+        if (this.#unauthenticatedBytes > UNAUTHENTICATED_FRAME_BYTES) throw new StoreError("TOO_MANY_REQUESTS");
+        // A view would keep the whole frame in memory while the request waits, and only the message is charged.
+        message = message.slice();
+      }
       request = decodeRequest(message, start);
       if (!hasRoom && request.kind !== "leaseKeepAlive") throw new StoreError("TOO_MANY_REQUESTS");
       this.#guard?.(request, this.#identity, this.#isAuthenticated);

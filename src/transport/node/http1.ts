@@ -44,6 +44,8 @@ export class Http1Exchange implements HttpExchange {
     // Not a `Buffer`, whose `slice` shares memory.
     incoming.on("data", (chunk: Buffer) => this.#receive(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length)));
     incoming.on("end", () => {
+      // No handler reads trailers, and the account is not charged for them.
+      if (incoming.rawTrailers?.length > 0) incoming.rawTrailers.length = 0;
       if (!this.#isOver) this.onEnd();
     });
     response.on("drain", () => {

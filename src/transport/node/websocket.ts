@@ -26,7 +26,7 @@ import {
   parseListenAddress,
 } from "../address.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
-import { type HttpExchange, sendAnswer, textAnswer } from "../exchange.ts";
+import { type HttpAnswer, type HttpExchange, sendAnswer, textAnswer } from "../exchange.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
   BACKLOG_BYTES_MAX,
@@ -417,12 +417,18 @@ class WebSocketListener implements Listener {
       requestTimeout: REQUEST_MS,
       connectionsCheckingInterval: LOOK_MS,
       keepAliveTimeout: KEEP_MS,
+      // `#answer` rejects a request without a host, or with an unknown `Expect`. If Node.js did, no limit would count
+      // the request or its body while the response waits behind an earlier one.
+      requireHostHeader: false,
       // Node.js calls this from 24.9 on. Older releases emit "upgrade" for offers of HTTP/2 too, so `#upgrade` checks
       // again.
       shouldUpgradeCallback: asksForWebSocket,
     };
     this.#http = createHttpServer(limits, (request, response) =>
       this.#guarded(request.socket, () => this.#answer(request, response)),
+    );
+    this.#http.on("checkExpectation", (request, response) =>
+      this.#guarded(request.socket, () => this.#answer(request, response, textAnswer(417, "unknown expectation\n"))),
     );
     // Also ends a socket whose answer nobody reads.
     this.#http.timeout = REQUEST_MS;
@@ -750,7 +756,7 @@ class WebSocketListener implements Listener {
     };
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse): void {
+  #answer(request: IncomingMessage, response: ServerResponse, rejection?: HttpAnswer): void {
     const { socket } = request;
     const account = this.#accounts.get(socket);
     const exchanges = this.#answering.get(socket) ?? new Set();
@@ -768,7 +774,10 @@ class WebSocketListener implements Listener {
       if (this.#closed !== undefined) socket.destroy();
       else if (this.#sockets.has(socket)) this.#addStranger(socket);
     });
-    this.#serve(exchange);
+    if (request.httpVersion === "1.1" && request.headers.host === undefined) {
+      sendAnswer(exchange, textAnswer(400, "the Host header is missing\n"));
+    } else if (rejection !== undefined) sendAnswer(exchange, rejection);
+    else this.#serve(exchange);
   }
 
   /** Returns false if the request was refused, because a foreign web page may have sent it. */
