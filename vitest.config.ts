@@ -60,8 +60,6 @@ delete process.env.NODE_EXTRA_CA_CERTS;
 // quorate's texts say `npx quorate`, unless `quorate` is installed. The tests compare the texts of a machine where it is.
 process.env.PATH = `${resolve("test/support/bin")}${delimiter}${process.env.PATH}`;
 delete process.env.npm_command;
-// The commands that tests run keep their compiled code here, and not in the home directory.
-process.env.XDG_CACHE_HOME = resolve("node_modules/.cache");
 
 export default defineConfig({
   test: {

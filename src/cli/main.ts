@@ -7,15 +7,32 @@ import { createRequire } from "node:module";
 
 const require = createRequire(import.meta.url);
 // An import would make Node.js load all parts of these modules.
-const { existsSync } = require("node:fs") as typeof import("node:fs");
+const { existsSync, lstatSync, mkdirSync } = require("node:fs") as typeof import("node:fs");
 const { fileURLToPath } = require("node:url") as typeof import("node:url");
 
 type Run = typeof import("./run.ts");
 
 /** Profilers and debuggers report by file, so they get the separate modules. */
 const WANTS_MODULES = /^--(cpu-prof|heap-prof|prof|inspect)/;
-/** By then a member has usually joined its cluster and answered calls, and V8 has compiled the code for that. */
-const STARTED_MS = 3_000;
+const OTHERS_MAY_WRITE = 0o022;
+
+/** Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start (docs/decisions/0033). */
+function useCompileCache(): void {
+  const { enableCompileCache } = require("node:module") as { enableCompileCache?: (directory: string) => unknown };
+  if (enableCompileCache === undefined) return;
+  try {
+    // Windows has no user ids, but each user has a temporary directory of their own.
+    const uid = process.geteuid?.();
+    const directory = `${(require("node:os") as typeof import("node:os")).tmpdir()}/quorate-compile-cache-${uid ?? "user"}`;
+    mkdirSync(directory, { recursive: true, mode: 0o700 });
+    // A user who can change the cache can run code as this user.
+    const stats = lstatSync(directory);
+    const isPrivate = uid === undefined || (stats.uid === uid && (stats.mode & OTHERS_MAY_WRITE) === 0);
+    if (stats.isDirectory() && isPrivate) enableCompileCache(directory);
+  } catch {
+    // For example, the file system is read-only. Without a cache, the start only takes longer.
+  }
+}
 
 async function run(args: readonly string[]): Promise<number> {
   const at = (path: string) => fileURLToPath(new URL(path, import.meta.url));
@@ -23,12 +40,8 @@ async function run(args: readonly string[]): Promise<number> {
   const wantsModules = process.execArgv.some((option) => WANTS_MODULES.test(option)) && existsSync(at("run.js"));
   if (!isBuilt || wantsModules) return (await import("./run.ts")).main(args);
   require("../node.cjs"); // refuses releases of Node.js that are too old
-  const { CodeCache } = require("../cjs/code-cache.js") as typeof import("./code-cache.ts");
-  const cache = new CodeCache(args.includes("server") ? "member" : "command");
-  setTimeout(() => void cache.save(), STARTED_MS).unref();
-  const code = await (cache.require(at("../cjs/run.js")) as Run).main(args);
-  if (code === 0) await cache.save();
-  return code;
+  useCompileCache();
+  return (require("../cjs/run.js") as Run).main(args);
 }
 
 run(process.argv.slice(2)).then(process.exit, (error: Error) => {

@@ -46,13 +46,6 @@ const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
   probe: { kind: "rule", file: `test/raft/${file}.test.ts`, name },
 });
 
-const cache = (id: string, what: string, name: string, edit: Edit): Mutant => ({
-  id,
-  what,
-  edits: [edit],
-  probe: { kind: "rule", file: "test/cli/code-cache.test.ts", name },
-});
-
 const property = (name: PropertyName, id: string, what: string, ...edits: Edit[]): Mutant => ({
   id,
   what,
@@ -1132,26 +1125,6 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "encodeChunk", find: "CHUNK_VERSION", replace: "0" }],
     probe: { kind: "rule", file: "test/storage/snapshot-format.test.ts", name: "golden bytes" },
   },
-  cache("cc-writer", "compiled code of another Node.js is taken", "another Node.js", {
-    in: "CodeCache.#read",
-    find: "writer !== this.#writer",
-    replace: "writer === undefined",
-  }),
-  cache("cc-source", "compiled code of a changed file is taken", "a file that has changed", {
-    in: "CodeCache.#compile",
-    find: "kept?.checksum === checksum",
-    replace: "kept !== undefined",
-  }),
-  cache("cc-damage", "a damaged cache of compiled code is taken", "a wrong checksum", {
-    in: "CodeCache.#read",
-    find: "bytes.readUInt32BE(0) !== crc32(bytes.subarray(4))",
-    replace: "false",
-  }),
-  cache("cc-private", "compiled code that others can change is taken", "others can change", {
-    in: "isPrivate",
-    find: "(stats.mode & OTHERS_MAY_WRITE) === 0",
-    replace: "true",
-  }),
   {
     id: "ws-length",
     what: "a frame of 126 bytes gets the short form of the length",
