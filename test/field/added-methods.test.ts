@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Programs add methods to `Object.prototype`. Nothing that comes over the network may end such a program. */
+/** Programs add methods to `Object.prototype`. Nothing that comes over the network may end such a program. */
 import { expect, test } from "vitest";
 import { run } from "./support/program.ts";
 

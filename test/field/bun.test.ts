@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Members on Bun, whose own HTTP server does not say which bytes a connection begins with. */
+/** Members on Bun, whose own HTTP server does not say which bytes a connection begins with. */
 import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. One member at a time has a data directory, however many try, and in whatever way. */
+/** One member at a time has a data directory, however many try, and in whatever way. */
 import { fork } from "node:child_process";
 import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join, relative } from "node:path";

@@ -1,4 +1,4 @@
-/** Red on 86474489. Members that lose data, or get data that does not belong to them. */
+/** Members that lose data, or get data that does not belong to them. */
 import { chownSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";

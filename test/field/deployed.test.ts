@@ -1,4 +1,4 @@
-/** Red on 008b0bb. quorate where it was not built: on other releases of Node.js, without its ES modules, beside a bundle. */
+/** quorate where it was not built: on other releases of Node.js, without its ES modules, beside a bundle. */
 import { execFileSync, spawnSync } from "node:child_process";
 import { statSync } from "node:fs";
 import { join } from "node:path";

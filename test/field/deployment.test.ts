@@ -1,4 +1,4 @@
-/** Red on 008b0bb. The files in `deploy/`, followed word for word: they must not keep a healthy member from running. */
+/** The files in `deploy/`, followed word for word: they must not keep a healthy member from running. */
 import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A member that cannot use its disk says what to do first. */
+/** A member that cannot use its disk says what to do first. */
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";

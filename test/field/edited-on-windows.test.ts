@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. Files that people write by hand, as Windows saves them: an editor puts a byte order mark in front and ends lines with CRLF,
+ * Files that people write by hand, as Windows saves them: an editor puts a byte order mark in front and ends lines with CRLF,
  * and `>` of PowerShell writes UTF-16.
  */
 import { createHmac, generateKeyPairSync, sign } from "node:crypto";

@@ -1,6 +1,4 @@
 /**
- * Red on 008b0bb.
- *
  * An operator keeps the alerts that etcd publishes. Each one has its cause here and fires, on what members of quorate export.
  */
 import { join } from "node:path";

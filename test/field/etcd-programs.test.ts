@@ -1,6 +1,4 @@
 /**
- * Red on 008b0bb.
- *
  * Programs that were written for etcd, on a member of quorate. Each answer is the one that etcd 3.7.4 gives, unless the test says otherwise.
  */
 import { Etcd3 } from "etcd3";

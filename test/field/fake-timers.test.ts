@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Programs test with timers that stand still. A member beside such a test works on, by the machine's time. */
+/** Programs test with timers that stand still. A member beside such a test works on, by the machine's time. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, Mutex, Node, Session } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. `quorate cluster` that is started several times at once: a second click, or a process manager with several instances. */
+/** `quorate cluster` that is started several times at once: a second click, or a process manager with several instances. */
 import { expect, it } from "vitest";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { start, temporaryDir } from "../cli/run.ts";

@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. A frozen function or a sleeping laptop: the client's process stands still for a while. Meanwhile its connections are
+ * A frozen function or a sleeping laptop: the client's process stands still for a while. Meanwhile its connections are
  * dropped somewhere on the way, and nobody tells the client.
  */
 import { describe, expect, onTestFinished, test } from "vitest";

@@ -1,4 +1,4 @@
-/** Red on 9cca876. What the docs say about clients in frameworks, edge functions and test runners, taken word for word. */
+/** What the docs say about clients in frameworks, edge functions and test runners, taken word for word. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. A program starts before its store (docker compose, a machine that boots), or the only member restarts. The calls of the
+ * A program starts before its store (docker compose, a machine that boots), or the only member restarts. The calls of the
  * program have 20 s, and the store is back after 12 s.
  */
 import { expect, it, onTestFinished } from "vitest";

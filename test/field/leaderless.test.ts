@@ -1,5 +1,5 @@
 /**
- * Red on 008b0bb. Callers that ask for a leader, as Go's client does for watches and leases, at a member that has just started. Go's client
+ * Callers that ask for a leader, as Go's client does for watches and leases, at a member that has just started. Go's client
  * ends a watch for good when it hears that there is no leader.
  */
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. On the bad day the operator must hear which members are missing, not that a time is over. */
+/** On the bad day the operator must hear which members are missing, not that a time is over. */
 import { expect, test } from "vitest";
 import { type Client, connect, Node } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Machines in networks without a way out, or with IPv6 addresses only. */
+/** Machines in networks without a way out, or with IPv6 addresses only. */
 import { spawnSync } from "node:child_process";
 import { expect, it } from "vitest";
 import { run } from "./support/program.ts";

@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. All data of a cluster is thrown away, and the cluster starts again with the same settings: `docker compose down -v` and
+ * All data of a cluster is thrown away, and the cluster starts again with the same settings: `docker compose down -v` and
  * `up`. Programs that stay connected still know revisions of the old store.
  */
 import { expect, it, onTestFinished } from "vitest";

@@ -1,6 +1,4 @@
 /**
- * Red on 008b0bb.
- *
  * Clients of gRPC that may not come in. They show only what their call is answered, so the reason has to stand there.
  */
 import { readFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Red on 9cca876. The package where it lies in archives, in one file with the program, and where the program may not read other files. */
+/** The package where it lies in archives, in one file with the program, and where the program may not read other files. */
 import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { build } from "esbuild";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A program that test runners load into a world of its own hears the same errors as outside, and may use Node's buffers. */
+/** A program that test runners load into a world of its own hears the same errors as outside, and may use Node's buffers. */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";

@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. The commands that quorate advises work where they are read: they name the configuration that the
+ * The commands that quorate advises work where they are read: they name the configuration that the
  * members run with, and `npx quorate` where no `quorate` is in the PATH.
  */
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Red on 9cca876. The page shows values as they are stored, says what it leaves out, and reads no more than it shows. */
+/** The page shows values as they are stored, says what it leaves out, and reads no more than it shows. */
 import { beforeAll, describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { shown } from "../../src/page/ui/text.ts";

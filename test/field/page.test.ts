@@ -1,4 +1,4 @@
-/** Red on 9cca876. The web page in situations that docs/hunt.md names, in a real browser. */
+/** The web page in situations that docs/hunt.md names, in a real browser. */
 import { execFileSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";

@@ -1,4 +1,4 @@
-/** Red on 7b961e1. quorate on Windows and macOS, whose rules a preloaded module imposes on Linux. test/smoke runs on the real systems. */
+/** quorate on Windows and macOS, whose rules a preloaded module imposes on Linux. test/smoke runs on the real systems. */
 import { existsSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";

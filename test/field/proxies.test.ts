@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A member on this machine's loopback address, and a proxy in front of it. */
+/** A member on this machine's loopback address, and a proxy in front of it. */
 import { createServer, request, type Server } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import type { AddressInfo } from "node:net";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A proxy that answers by itself: the client's error says what the proxy wants, and where it sends the client. */
+/** A proxy that answers by itself: the client's error says what the proxy wants, and where it sends the client. */
 import { createServer } from "node:http";
 import { expect, it } from "vitest";
 import { connect } from "../../src/index.ts";

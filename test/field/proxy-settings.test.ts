@@ -1,4 +1,4 @@
-/** Red on 008b0bb. The settings of docs/proxies.md, each run by its proxy: quorate's client and etcd's calls pass through. */
+/** The settings of docs/proxies.md, each run by its proxy: quorate's client and etcd's calls pass through. */
 import { spawn, spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

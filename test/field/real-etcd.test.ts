@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Quorate's client on a real etcd that others run as they like. */
+/** Quorate's client on a real etcd that others run as they like. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect, onTestFinished, test } from "vitest";

@@ -1,4 +1,4 @@
-/** Red on 9cca876. What users of the recipes ran into: no way to end one, a job that runs twice, and a client left out. */
+/** What users of the recipes ran into: no way to end one, a job that runs twice, and a client left out. */
 import { execFile } from "node:child_process";
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A replacement that succeeds is no reason for warnings. */
+/** A replacement that succeeds is no reason for warnings. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

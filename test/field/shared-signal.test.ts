@@ -1,4 +1,4 @@
-/** Red on 008b0bb. A program gives one signal to many calls. Node.js 20 warns of a leak when a signal has more than ten listeners. */
+/** A program gives one signal to many calls. Node.js 20 warns of a leak when a signal has more than ten listeners. */
 import { expect, onTestFinished, test } from "vitest";
 import { type Client, connect, Mutex, Node, Session } from "../../src/index.ts";
 

@@ -1,4 +1,4 @@
-/** Red on 9cca876. What the command line and the errors tell people: who waits for what, how much fits, and what is too long. */
+/** What the command line and the errors tell people: who waits for what, how much fits, and what is too long. */
 import { spawn, spawnSync } from "node:child_process";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { formatTop } from "../../src/cli/output.ts";

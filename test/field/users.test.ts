@@ -1,5 +1,5 @@
 /**
- * Red on 9cca876. A cluster with users: a user sees what it may see, although other users have keys and leases too.
+ * A cluster with users: a user sees what it may see, although other users have keys and leases too.
  */
 import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";

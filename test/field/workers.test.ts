@@ -1,4 +1,4 @@
-/** Red on 008b0bb. Programs of which a process manager starts several workers, each with a member at the same address. */
+/** Programs of which a process manager starts several workers, each with a member at the same address. */
 import { expect, it } from "vitest";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { run } from "./support/program.ts";
