@@ -25,7 +25,6 @@ import type {
   RangeOptions,
 } from "../disk.ts";
 import { type Logger, silent } from "../log.ts";
-import { keepFromCleaning } from "./cleaned.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
@@ -532,11 +531,9 @@ export class NodeDisk implements Disk {
       });
       this.#root = lock.directory;
       this.#lock = lock;
-      const endCare = /^\/(var\/)?tmp\//.test(lock.directory) ? keepFromCleaning(lock.directory) : undefined;
       return {
         close: async () => {
           this.#lock = undefined;
-          endCare?.();
           // Some file systems know no owners.
           if (lock.isInPlace()) await giveBack(lock.directory).catch(() => {});
           await lock.close();
