@@ -245,11 +245,7 @@ interface Slot {
   failures: number;
   /** The member has ended, and this command does not start it again. */
   isOut: boolean;
-  /** The member has ended here, but runs again: the user has started it in another terminal. */
-  isElsewhere: boolean;
 }
-
-const runs = ({ up, isElsewhere }: Slot): boolean => up !== undefined || isElsewhere;
 
 class Launcher {
   readonly #cluster: ResolvedCluster;
@@ -261,13 +257,12 @@ class Launcher {
   /** No member has data yet, so all of them must start. */
   readonly #begins: boolean;
   #announced = false;
-  /** A member has died since the ready line, and `#reportMajority` has not yet asked which members are left. */
+  /** A member has died since the ready line, and `#reportMajority` has not yet seen that writes work. */
   #hasLost = false;
   /** Aborted when a member dies. */
   #loss = new AbortController();
   /** The user was told that nobody can write. */
   #isStuck = false;
-  #client: Client | undefined;
   #error: Error | undefined;
   #allEnded: () => void = () => {};
   #restartsPending = 0;
@@ -282,7 +277,7 @@ class Launcher {
       peerUrl: advertisePeerUrl ?? peerUrl,
       // Nobody can connect to 0.0.0.0.
       clientUrl: urlFromHere(clientUrl),
-      ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isOut: false, isElsewhere: false },
+      ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isOut: false },
     }));
     this.#begins = !this.#slots.some(({ dir }) => holdsMember(dir));
   }
@@ -321,7 +316,6 @@ class Launcher {
       execArgv: [...engine, ...process.execArgv.filter((arg) => !arg.startsWith("--inspect"))],
     });
     slot.child = child;
-    slot.isElsewhere = false;
     slot.up = undefined;
     slot.failed = undefined;
     child.on("message", (message) => {
@@ -362,20 +356,12 @@ class Launcher {
         if (!isLasting) {
           say(`start it again with: ${startCommand(slot.name, this.#configFile)}`);
         }
-        if (this.#slots.every(({ isOut }) => isOut)) void this.#endWithoutMembers(failed?.exitCode);
+        if (this.#slots.every(({ isOut }) => isOut)) {
+          this.#giveUp(new CommandError("error", "every member that this command started has ended"), failed?.exitCode);
+        }
       }
     }
     this.#settleIfEnded();
-  }
-
-  async #endWithoutMembers(exitCode: number | undefined): Promise<void> {
-    await this.#lookElsewhere();
-    const others = this.#slots.filter(({ isElsewhere }) => isElsewhere).map(({ name }) => name);
-    const ended =
-      others.length === 0
-        ? "every member has ended"
-        : `every member that ran here has ended; elsewhere, ${others.join(", ")} still ${others.length === 1 ? "runs" : "run"}`;
-    this.#giveUp(new CommandError("error", ended), exitCode);
   }
 
   #startAgain(slot: Slot, report: string): void {
@@ -445,15 +431,14 @@ class Launcher {
     const endpoints = this.#slots.map(({ clientUrl }) => clientUrl);
     const isSecure = endpoints.every((url) => parseAddress(url).secure);
     await using client = await connect({ endpoints, tls: isSecure ? asClient(this.#cluster.tls) : undefined });
-    this.#client = client;
     let reportAt = performance.now() + STILL_WAITING_MS;
     const partlyAt = performance.now() + PARTLY_READY_MS;
     while (!signal.aborted) {
       try {
-        if (this.#announced) await this.#lookElsewhere();
-        if (this.#hasLost) await this.#reportMajority(client);
-        else if (this.#announced) await this.#refill(client);
-        else {
+        if (this.#announced) {
+          await this.#refill(client);
+          if (this.#hasLost) await this.#reportMajority(client);
+        } else {
           const up = this.#slots.filter((slot) => slot.up !== undefined);
           const expected = this.#slots.filter(({ isOut }) => !isOut);
           if (up.length > 0 && (up.length === expected.length || performance.now() > partlyAt)) {
@@ -508,60 +493,40 @@ class Launcher {
    * members, which needs a majority.
    */
   async #reportMajority(client: Client): Promise<void> {
+    // If another member dies meanwhile, the next round starts again.
+    const signal = AbortSignal.any([this.#stopping.signal, this.#loss.signal]);
     const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
-    this.#hasLost = false;
-    const count = () => {
-      const lost = this.#slots.filter((slot) => !runs(slot));
+    const count = async () => {
+      const lost: Slot[] = [];
+      for (const slot of this.#slots.filter(({ up }) => up === undefined)) {
+        // The user may have started it again by hand.
+        await client.status(slot.clientUrl, { timeoutMs: ASK_MS }).catch(() => lost.push(slot));
+      }
       const { left, voters } = votersWithout(members, lost);
       return { hasMajority: left > voters / 2, text: `${left} of ${voters} members ${left === 1 ? "runs" : "run"}` };
     };
-    const now = count();
+    const now = await count();
+    if (signal.aborted) return;
+    const wasStuck = this.#isStuck;
     // Report a missing majority now: the call below allows for an election, and so fails only after seconds.
-    if (!now.hasMajority) {
+    if (!now.hasMajority && !wasStuck) {
       this.#isStuck = true;
       say(`nobody can write now: ${now.text}`);
     }
-    // If another member dies meanwhile, the next round starts again.
-    const signal = AbortSignal.any([this.#stopping.signal, this.#loss.signal]);
     const error = await client.members.list({ signal, timeoutMs: MAJORITY_MS }).then(
       () => undefined,
       (reason: unknown) => reason,
     );
+    const { hasMajority, text } = await count();
     if (signal.aborted) return;
     if (error !== undefined) {
       this.#isStuck = true;
-      say(reasonOf(error));
+      if (!wasStuck) say(reasonOf(error));
       return;
     }
-    // The call may have waited until the user started a member again.
-    await this.#lookElsewhere();
-    if (signal.aborted) return;
     this.#hasLost = false;
-    const { hasMajority, text } = count();
     say(`writes ${this.#isStuck ? "work again" : "still work"}${hasMajority ? `: ${text}` : ""}`);
     this.#isStuck = false;
-  }
-
-  /**
-   * Finds out which of the members that ended here run again, because the user has started them in another terminal.
-   */
-  async #lookElsewhere(): Promise<void> {
-    const ended = this.#slots.filter(({ isOut, child }) => isOut && child === undefined);
-    await Promise.all(
-      ended.map(async (slot) => {
-        const answer = await this.#client?.status(slot.clientUrl, { timeoutMs: ASK_MS }).then(
-          () => true,
-          // A busy member may answer late.
-          (error: unknown) => !StoreError.is(error, "UNAVAILABLE") && slot.isElsewhere,
-        );
-        const isElsewhere = answer === true && slot.isOut;
-        if (isElsewhere === slot.isElsewhere || this.#stopping.signal.aborted) return;
-        slot.isElsewhere = isElsewhere;
-        say(isElsewhere ? `${slot.name} is back, in another terminal` : `${slot.name} has ended, in another terminal`);
-        // If nobody could write, the user wants to know whether that is over.
-        if (!isElsewhere || this.#isStuck) this.#hasLost = true;
-      }),
-    );
   }
 
   /** Starts members that lost their data, once somebody has added them to the cluster again. */

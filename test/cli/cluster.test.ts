@@ -206,25 +206,6 @@ test("whoever kills a member reads whether writes still work, and `status` shows
   expect(alone.stdout).toMatch(/^n3 .* (sees no leader|leader|follower)$/m);
 });
 
-test("members that the user has started again in another terminal count as running", async () => {
-  const { launcher, ready } = await startCluster(temporaryDir());
-  const [n1, n2, n3] = ready.members;
-  const until = (text: string) => launcher.until(({ stderr }) => stderr.includes(text));
-  process.kill(n2!.pid, "SIGKILL");
-  await until("writes still work: 2 of 3 members run\n");
-  const [, again] = /start it again with: (.*)\n/.exec(launcher.stderr)!;
-  const elsewhere = start(again!.split("quorate ")[1]!.split(" "));
-  await until("n2 is back, in another terminal\n");
-
-  const before = launcher.stderr.length;
-  process.kill(n1!.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("writes still work: 2 of 3 members run\n", before));
-  process.kill(n3!.pid, "SIGKILL");
-  expect((await launcher.ended).code).toBe(1);
-  expect(launcher.stderr).toContain("Error: every member that ran here has ended; elsewhere, n2 still runs\n");
-  expect(isAlive(elsewhere.child.pid!)).toBe(true);
-});
-
 test("when enough members are back, the launcher says that writes work again", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
