@@ -10,7 +10,6 @@ const ALONE = ["test/{architecture,docs}.test.ts", "test/cli/cluster.test.ts", "
 
 /** `npm test` leaves out what takes long. `npm run test:all` runs it too, and prints how long each file took. */
 const LONG = [
-  "test/fault-runs/chromium.test.ts",
   "test/{deploy,field,packed,ways}/**/*.test.ts",
   "test/cli/{arguments,holding,mirror,snapshot,watch}.test.ts",
   "test/frozen/upgrade.test.ts",
@@ -22,7 +21,7 @@ const LONG = [
 ];
 const LONG_ALONE = [
   "test/{docs-code,examples,recipes}.test.ts",
-  "test/{bench,clients}/*.test.ts",
+  "test/clients/*.test.ts",
   "test/etcd/{differential,users}.test.ts",
   "test/field/{fake-timers,restart,same-on-all-members}.test.ts",
   "test/node/careless-callers.test.ts",

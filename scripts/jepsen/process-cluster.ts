@@ -662,7 +662,7 @@ export class ProcessCluster implements FaultControls {
 }
 
 /** Whether a member that wanted to join ended because nobody could tell it how. */
-export function foundNobody(said: string): boolean {
+function foundNobody(said: string): boolean {
   return NOBODY.test(said);
 }
 

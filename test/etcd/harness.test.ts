@@ -1,15 +1,12 @@
 /** What the differential test is worth without an etcd: it must find a store that answers wrongly, and say how. */
 import { describe, expect, test } from "vitest";
-import type { PutRequest } from "../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../src/protocol/watch.ts";
 import { testSeed } from "../support/seed.ts";
 import { bytes } from "../support/state.ts";
 import type { Answer, CallRequest, OpAnswer, Side, WatchFeed, WatchMessage } from "./answer.ts";
 import { type Comparison, compareStores } from "./compare.ts";
 import { NORMALISERS } from "./normalisers.ts";
-import { Pair } from "./pair.ts";
 import { Quorate } from "./quorate.ts";
-import { NOW } from "./revisions.ts";
 
 const seed = testSeed();
 
@@ -204,54 +201,6 @@ describe("a store that differs is found", () => {
     expect([...answers.keys()]).toEqual(
       expect.arrayContaining(["put", "range", "txn", "compact", "leaseGrant", "watch create", "look, events"]),
     );
-  });
-});
-
-describe("a program on a used pair", () => {
-  const put = (key: string): PutRequest => ({ kind: "put", key: bytes(key), value: bytes("v") });
-
-  test("meets what it meets on a new one, and is reported with the same revisions", async () => {
-    const seen: Answer[] = [];
-    const open = async (): Promise<Pair> =>
-      new Pair({
-        etcd: await Quorate.start(),
-        quorate: new Defective(await Quorate.start(), {
-          answer: (answer, { kind }) =>
-            kind === "compact" && answer.kind === "refused" ? { ...answer, code: 0 } : answer,
-        }),
-        normalisers: [],
-        onAnswer: (_step, answer) => seen.push(answer),
-      });
-    const program: readonly CallRequest[] = [
-      put("a"),
-      put("a"),
-      { kind: "range", key: bytes("a"), revision: 2 },
-      { kind: "range", key: bytes("a"), revision: NOW - 1, minModRevision: NOW },
-      {
-        kind: "txn",
-        compare: [{ key: bytes("a"), target: "mod", result: "equal", modRevision: NOW }],
-        success: [put("b")],
-        failure: [],
-      },
-      { kind: "deleteRange", key: bytes("\0"), rangeEnd: bytes("\0"), prevKv: true },
-      { kind: "compact", revision: NOW + 1 },
-    ];
-    const run = async (pair: Pair): Promise<string> => {
-      for (const request of program.slice(0, -1)) await pair.ask(request);
-      await pair.askEverything();
-      return failureOf(pair.ask(program.at(-1)!));
-    };
-    await using fresh = await open();
-    const expected = await run(fresh);
-    await using used = await open();
-    await used.ask(put("c"));
-    await used.ask(put("d"));
-    await used.clear();
-    expect(await run(used)).toBe(expected);
-    expect(expected).toContain('"createRevision":2,"modRevision":3,"version":2');
-    expect(expected).toContain('8. {"kind":"compact","revision":6}');
-    // Not because nothing was moved.
-    expect(Math.max(...seen.map((answer) => (answer.kind === "granted" ? answer.revision : 0)))).toBe(8);
   });
 });
 

@@ -12,7 +12,7 @@ const CHECKS_MAX = 300;
 const LINES_MAX = 60;
 
 /** Returns the operations that are needed for the violation. If `check` finds no violation, returns all operations. */
-export function shrink(operations: readonly Operation[], check: Check): readonly Operation[] {
+function shrink(operations: readonly Operation[], check: Check): readonly Operation[] {
   let left = CHECKS_MAX;
   const broken = (some: readonly Operation[]): boolean => left-- > 0 && check(some).verdict === "violation";
   if (!broken(operations)) return operations;

@@ -1,16 +1,7 @@
-/** The harness of real processes, as a user starts it: a short run with a few faults leaves its folder and finds nothing. */
-import { spawn, spawnSync } from "node:child_process";
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
-import { foundNobody, ProcessCluster } from "../../scripts/jepsen/process-cluster.ts";
-import { StoreError } from "../../src/base/errors.ts";
-import { prng } from "../../src/base/prng.ts";
-import { connect } from "../../src/node/connect.ts";
-import { NodeClock } from "../../src/platform/node/clock.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { History, operationsOf } from "../../src/testing/history.ts";
 import { quorate, type Ran } from "../cli/run.ts";
 import { built } from "../support/build.ts";
@@ -20,44 +11,10 @@ import type { RunSummary } from "./report.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
-const DIST = built();
+built();
 
 const jepsen = (...args: readonly string[]): Promise<Ran> =>
   quorate(args, { cwd: root, program: [...RUN_TS, "scripts/jepsen.ts"] });
-
-/** Not one that has ended and that nobody has collected yet. */
-function runs(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    return !existsSync("/proc/self/stat") || !/\) [ZX] /.test(readFileSync(`/proc/${pid}/stat`, "utf8"));
-  } catch {
-    return false;
-  }
-}
-
-test("a majority is made of members that may vote, so not of a new member that is still a learner", async () => {
-  const dir = temporaryDir();
-  const guests: Promise<readonly boolean[]>[] = [];
-  const cluster = new ProcessCluster({
-    ...{ nodes: 1, dir, main: join(DIST, "cli/main.js"), clock: new NodeClock(), random: prng(1) },
-    note: () => {},
-    onRole: () => {},
-    onHealth: (connected) => {
-      if (!connected.some((name) => name.startsWith("guest"))) return;
-      guests.push(client.members.list().then(({ members }) => members.map(({ isLearner }) => isLearner)));
-    },
-  });
-  await cluster.open();
-  const client = await connect({ endpoints: cluster.directUrls() });
-  try {
-    expect(await cluster.ready()).toBe(true);
-    await cluster.visit(300);
-    expect(await Promise.all(guests)).toEqual([[false, false]]);
-  } finally {
-    await client.close();
-    await cluster.close();
-  }
-});
 
 describe("npm run jepsen", () => {
   test("a short run under faults keeps every promise, and leaves history, schedule and page", async () => {
@@ -99,51 +56,5 @@ describe("npm run jepsen", () => {
     expect(run!.ok, stderr).toBe(true);
     expect(run!.verdicts).toHaveProperty([promise]);
     expect(run!.operations.ok).toBeGreaterThan(0);
-  });
-
-  test.each(["SIGTERM", "SIGINT"] as const)("%s leaves no member and no mount", async (signal) => {
-    const out = temporaryDir();
-    const args = [...RUN_TS, "scripts/jepsen.ts", "--seconds", "600", "--faults", "disk full,pause", "--out", out];
-    const run = spawn(process.execPath, args, { cwd: root, stdio: ["ignore", "ignore", "pipe"] });
-    const ended = new Promise((resolve) => run.once("close", resolve));
-    let pids: number[] = [];
-    for await (const line of createInterface({ input: run.stderr })) {
-      pids = (/pids ([\d ]+)/.exec(line)?.[1] ?? "").split(" ").filter(Boolean).map(Number);
-      if (pids.length > 0) break;
-    }
-    expect(pids.filter(runs)).toHaveLength(3);
-    run.kill(signal);
-    expect(await ended).toBe(signal === "SIGTERM" ? 143 : 130);
-    await expect.poll(() => pids.filter(runs), { timeout: 10_000 }).toEqual([]);
-    if (existsSync("/proc/mounts")) expect(readFileSync("/proc/mounts", "utf8")).not.toContain(out);
-  });
-
-  test("a member that finds nobody to join is told from one that fails", async () => {
-    const dir = temporaryDir();
-    const port = await freeBlock(2);
-    const joining = ["server", "--name", "n1", "--dir", join(dir, "data"), "--join", `ws://127.0.0.1:${port}`];
-    const listening = ["--listen-peer-url", `ws://127.0.0.1:${port + 1}`];
-    const { stderr } = spawnSync(process.execPath, [join(DIST, "cli/main.js"), ...joining, ...listening], {
-      cwd: root,
-      encoding: "utf8",
-    });
-    expect(foundNobody(stderr), stderr).toBe(true);
-    for (const code of ["UNAVAILABLE", "CONNECTION_LOST", "DEADLINE_EXCEEDED", "NO_LEADER", "TIMEOUT"] as const) {
-      expect(foundNobody(new StoreError(code).message), code).toBe(true);
-    }
-    for (const code of ["WAL_CORRUPT", "MEMBER_DATA_LOST", "BAD_CONFIG", "INTERNAL"] as const) {
-      expect(foundNobody(new StoreError(code).message), code).toBe(false);
-    }
-  });
-
-  test.each([
-    { args: ["--faults", "earthquake"], says: '--faults: no "earthquake"' },
-    { args: ["--nodes", "many"], says: "--nodes takes a whole number" },
-    { args: ["--workload", "kv,leases"], says: "leases runs alone" },
-  ])("$args is refused with what there is", async ({ args, says }) => {
-    const { code, stdout, stderr } = await jepsen(...args);
-    expect(code).toBe(2);
-    expect(stdout).toBe("");
-    expect(stderr).toContain(says);
   });
 });

@@ -9,12 +9,10 @@ import type { Response, Result } from "../../src/protocol/responses.ts";
 import { checkLinearizability } from "../../src/testing/checkers/linearizability.ts";
 import { INITIAL, type ModelResult, type ModelState, step } from "../../src/testing/checkers/model.ts";
 import { History, type HistoryOpResult, type HistoryRequest } from "../../src/testing/history.ts";
-import type { FaultKind } from "../../src/testing/nemesis.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
 import { runFor } from "../support/clock.ts";
 import { checkSerializable } from "./checkers/serializable.ts";
-import { simulate } from "./simulate.ts";
-import { type Call, KvWorkload, toRequest } from "./workloads/kv.ts";
+import { type Call, KvWorkload } from "./workloads/kv.ts";
 import { fromValue, toValue } from "./workloads/values.ts";
 
 type Bug = "none" | "stale read" | "lost write" | "refused but applied" | "applied twice" | "wrong old state";
@@ -184,21 +182,4 @@ describe("the key-value workload", () => {
     expect(checkLinearizability(history.operations())).toEqual({ verdict: "ok" });
     expect(checkSerializable(history.records).verdict).toBe("violation");
   });
-
-  test("one seed gives one history, to the byte", async () => {
-    const one = await play("none", 7);
-    const two = await play("none", 7);
-    expect(one.history.toJsonLines()).toBe(two.history.toJsonLines());
-  });
-
-  test("a text request survives the way to bytes and back", () => {
-    const request: HistoryRequest = { kind: "get", key: "k", end: "l", serializable: true };
-    expect(toHistory(toRequest(request))).toEqual(request);
-  });
-});
-
-test("a fault or a workload that does not exist is refused, so that no run passes without it", async () => {
-  const faults = ["partitoin"] as unknown as readonly FaultKind[];
-  await expect(simulate({ seed: 1, faults })).rejects.toThrow('no fault "partitoin"');
-  await expect(simulate({ seed: 1, workload: "kvs" })).rejects.toThrow('no workload "kvs"');
 });

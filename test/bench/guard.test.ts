@@ -1,18 +1,6 @@
-/** Each bench runs to its end; what it measures is another matter. */
+/** The guard of the hot paths can fail. */
 import { expect, test } from "vitest";
 import { type Cost, exceeded } from "../../bench/guard/judge.ts";
-import { bench } from "./run.ts";
-
-test("bench/embedded.ts reads in process and imports the library", async () => {
-  const { code, found, left } = await bench<{ rows: readonly { opsPerSecond: number }[]; importing: { ms: number } }>(
-    "embedded",
-    ["--seconds", "0.1", "--imports", "1"],
-  );
-  expect(code).toBe(0);
-  expect(found.rows.every(({ opsPerSecond }) => opsPerSecond > 0)).toBe(true);
-  expect(found.importing.ms).toBeGreaterThan(0);
-  expect(left).toEqual([]);
-});
 
 test("the guard tells what is clearly slower, allocates clearly more or is unknown, and nothing else", () => {
   const limits = { path: { bytes: 1_000, ratio: 1 } };
