@@ -153,7 +153,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
    * The next revision is compacted. The watch reopens with `resumed`, and continues if none of its keys has changed
    * since.
    */
-  #compacted: StoreError | undefined;
+  #isCompacted = false;
   #pause: Timer | undefined;
   /** Requests for progress without an answer. */
   #requested = 0;
@@ -306,7 +306,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       { requireLeader: this.#requireLeader },
     );
     this.#stream = stream;
-    const resumed = this.#compacted !== undefined;
+    const resumed = this.#isCompacted;
     stream.request({ kind: "create", ...this.#request, startRevision: this.#next, resumed });
     for (let i = 0; i < this.#requested; i++) stream.request({ kind: "progress" });
   }
@@ -328,7 +328,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       return;
     }
     if (compactRevision !== 0) return;
-    this.#compacted = undefined;
+    this.#isCompacted = false;
     if (response.fragment) {
       for (const event of response.events) this.#parts.push(event);
       // The reader gets only whole revisions, so this part waits here. Count it as consumed, or the member may never
@@ -360,11 +360,11 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     // If the start revision that the caller gave is compacted, the watch ends, as in etcd. If a later one is compacted,
     // try to continue.
     const isResumed = this.#taken > 1 || this.#next !== this.#start;
-    if (error.code !== "COMPACTED" || !isResumed || this.#compacted !== undefined) {
+    if (error.code !== "COMPACTED" || !isResumed || this.#isCompacted) {
       this.#finish(error, false);
       return;
     }
-    this.#compacted = error;
+    this.#isCompacted = true;
     this.#stream = undefined;
     this.#parts = [];
     this.#openOnceRead();
@@ -388,9 +388,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       return;
     }
     if (!isRefusedHere(error)) {
-      // A member of an older version does not know the option `resumed`.
-      const isUnknown = this.#compacted !== undefined && error.code === "INVALID_REQUEST";
-      this.#finish(isUnknown ? this.#compacted : error, false);
+      this.#finish(error, false);
       return;
     }
     // All members refused, but another one behind the same address may serve.

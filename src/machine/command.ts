@@ -116,7 +116,7 @@ type AsSent = Extract<Request, { readonly kind: (typeof AS_SENT)[number] }>;
 export interface TxnCommand extends TxnRequest {
   /**
    * The most keys that the transaction may visit (kv/txn-keys.ts). The proposing member takes it from its own settings,
-   * so the settings of the members that apply the entry do not matter. Absent: no limit, as in entries of older builds.
+   * so the settings of the members that apply the entry do not matter. Absent: no limit.
    */
   readonly maxKeys?: number | undefined;
 }

@@ -53,18 +53,15 @@ export function mayTell(members: readonly Member[]): boolean {
  * that form only when all the members concerned have named at least its number.
  */
 const VERSION = 3;
-/** The version of 0.1.0. The hello and the snapshot header have not changed since. */
-const FIRST_VERSION = 2;
-/** From this version on, a member reads `maxKeys` in a transaction's entry. */
-export const TXN_KEYS_VERSION = 3;
-/** From this version on, a member reads the list of founders in the log's first entry. */
-export const FOUNDERS_VERSION = 3;
+/** The version of the first release. Lower numbers were never published. */
+const FIRST_VERSION = 3;
+const SNAPSHOT_HEADER_VERSION = 2;
 const HELLO_HEAD = 14;
 
-export function encodeHello(hello: Hello, version: number = VERSION): Uint8Array {
+export function encodeHello(hello: Hello): Uint8Array {
   const bytes = new Uint8Array(HELLO_HEAD + 8 * hello.noted.length);
   const view = viewOf(bytes);
-  bytes[0] = version;
+  bytes[0] = VERSION;
   bytes[1] = hello.holdsData ? 1 : 0;
   view.setBigUint64(2, hello.clusterId);
   view.setUint32(10, hello.noted.length);
@@ -92,7 +89,7 @@ export function encodeSnapshotHeader(header: InstallSnapshot): Uint8Array {
   const conf = encodeConfState(header.conf);
   const bytes = new Uint8Array(33 + conf.length);
   const view = viewOf(bytes);
-  bytes[0] = FIRST_VERSION;
+  bytes[0] = SNAPSHOT_HEADER_VERSION;
   [header.term, header.session, header.index, header.snapshotTerm].forEach((n, i) => {
     view.setBigUint64(1 + 8 * i, BigInt(n));
   });
@@ -101,7 +98,7 @@ export function encodeSnapshotHeader(header: InstallSnapshot): Uint8Array {
 }
 
 export function decodeSnapshotHeader(bytes: Uint8Array): InstallSnapshot {
-  if (bytes.length < 33 || bytes[0] !== FIRST_VERSION) throw new RangeError("malformed snapshot header");
+  if (bytes.length < 33 || bytes[0] !== SNAPSHOT_HEADER_VERSION) throw new RangeError("malformed snapshot header");
   const view = viewOf(bytes);
   return {
     kind: "installSnapshot",

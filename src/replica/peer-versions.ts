@@ -1,6 +1,7 @@
 /**
  * Which forms of log entries the other members can read. Each member names its `VERSION` in the handshake (hello.ts). An
- * older member stops at an entry in a newer form, so nobody may propose one during a rolling upgrade.
+ * older member stops at an entry in a newer form, so nobody may propose one during a rolling upgrade. The first
+ * release has only one form of each entry, but it must already name its version for the releases after it.
  */
 import { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";

@@ -43,7 +43,7 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import { Departure } from "./departure.ts";
 import { bestSuccessor, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { decodeHello, encodeHello, FOUNDERS_VERSION, isNew, requireSameLog, versionIn } from "./hello.ts";
+import { decodeHello, encodeHello, isNew, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import { type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
@@ -642,9 +642,8 @@ export class Replica {
   /** The data of the log's first entry. Another leader may have written one too: the first that is committed counts. */
   #beginning(): Uint8Array {
     const founders = this.machine.members();
-    // A single founder has no other list to agree with. A founder of an older release could not read the list.
-    const isListed = founders.length > 1 && this.peerVersions.allRead(FOUNDERS_VERSION) !== false;
-    const members = isListed ? founders : undefined;
+    // A single founder has no other list to agree with.
+    const members = founders.length > 1 ? founders : undefined;
     return encodeEnvelope({
       ...{ proposer: this.id, incarnation: this.incarnation, ref: 0 },
       ...{ clientId: 0, sequence: 0, lowestUnacknowledged: 0, user: THE_MEMBER },

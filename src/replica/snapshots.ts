@@ -25,8 +25,6 @@ const WINDOW = 32;
 const FRAME = { header: 0, chunk: 1, end: 2 } as const;
 /** The receiver's answer when it has handled a frame. */
 const DONE = Uint8Array.of(0);
-/** The receiver's answer to the header. 0.1.0 answers `DONE`, and takes only single revisions, no blocks of them. */
-const TAKES_BLOCKS = Uint8Array.of(2);
 /** The receiver's answer while it still works on a frame. */
 const WORKING = Uint8Array.of(1);
 /** A busy receiver sends `WORKING` this many times in `stallMs`. The sender gives up after `stallMs` without a word. */
@@ -137,10 +135,8 @@ export class SnapshotSender {
     this.#log.info({ to, session, index: state.index }, "sending a snapshot");
     const connection = await this.#mesh.openStream(to);
     let acknowledged = 0;
-    let takesBlocks = false;
     let finished: string | undefined;
     connection.onFrame = (frame) => {
-      if (frame[0] === TAKES_BLOCKS[0]) takesBlocks = true;
       if (frame[0] !== WORKING[0]) acknowledged += 1;
       sending.wake();
     };
@@ -164,7 +160,7 @@ export class SnapshotSender {
       connection.send(framed(FRAME.header, encodeSnapshotHeader(header)));
       let sent = 1;
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();
-      for await (const chunk of state.stream(session, takesBlocks)) {
+      for await (const chunk of state.stream(session, true)) {
         while (sent - acknowledged >= WINDOW && finished === undefined && !sending.isAborted) await progress();
         if (sending.isAborted) return "aborted";
         if (finished !== undefined)
@@ -356,7 +352,7 @@ class Arrival {
       }
     } else throw new StoreError("INVALID_REQUEST", { message: "unexpected snapshot frame" });
     this.#host.contact(this.#from);
-    this.#connection.send(kind === FRAME.header ? TAKES_BLOCKS : DONE);
+    this.#connection.send(DONE);
   }
 
   async #begin(bytes: Uint8Array): Promise<void> {

@@ -1,20 +1,18 @@
 /** Watches of the shipped client against whole members, on virtual time. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
-import { revision } from "../../src/base/ids.ts";
 import type { Client } from "../../src/client/client.ts";
 import { inProcessClient } from "../../src/client/in-process.ts";
 import { op } from "../../src/client/txn.ts";
 import type { Watch, WatchBatch, WatchOptions } from "../../src/client/watch.ts";
 import type { WatchReceiver } from "../../src/protocol/channel.ts";
-import type { WatchRequest } from "../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { failure } from "../support/failure.ts";
 import { testSeed } from "../support/seed.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
 import { Story } from "../support/story.ts";
-import { NOTHING, Script } from "./scripted.ts";
+import { Script } from "./scripted.ts";
 
 const seed = testSeed();
 
@@ -366,29 +364,6 @@ describe("a watch whose next revision was compacted while it was away", () => {
     const { at, watch } = await back({ prefix: true }, (to) => to.put("b"));
     const { revision } = await at.put("a/1", "news");
     expect(await at.events(watch, 1)).toEqual([`${revision} put a/1=news`]);
-  });
-
-  test("ends with it at a member of an older version, which refuses the question", async () => {
-    const script = await Script.open(1);
-    const asked: WatchRequest[] = [];
-    const header = { ...NOTHING.header, revision: revision(5) };
-    const news = { header, watchId: 0, fragment: false, events: [], cancelReason: "" };
-    script.member(1).watching = (receiver) => ({
-      request: (request) => {
-        asked.push(request);
-        script.world.clock.defer(() => {
-          if (asked.length > 2) return receiver.ended(new StoreError("INVALID_REQUEST"));
-          receiver.receive({ ...news, created: true, canceled: false, compactRevision: 0 }, 1);
-          if (asked.length === 1) return receiver.ended(new StoreError("CONNECTION_LOST"));
-          receiver.receive({ ...news, created: false, canceled: true, compactRevision: 9 }, 1);
-        });
-      },
-      consumed() {},
-      close() {},
-    });
-    const { error } = await script.settle(script.caught(script.client.watch("a").next()));
-    expect(error).toMatchObject({ code: "COMPACTED", details: { compactRevision: 9 } });
-    expect(asked).toMatchObject([{ startRevision: 0 }, { startRevision: 6, resumed: false }, { resumed: true }]);
   });
 });
 

@@ -9,7 +9,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { afterAll, expect, test } from "vitest";
 import { clientTls, memberTls } from "../../bench/support/certificates.ts";
 import { makeCertificates } from "../../src/cli/certificates.ts";
-import { type Client, connect, op } from "../../src/index.ts";
+import { type Client, connect } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { MAIN, type Running, start } from "../cli/run.ts";
 import { temporaryDir } from "../support/directory.ts";
@@ -17,7 +17,7 @@ import { enableUsers } from "../support/users.ts";
 import { ROOT } from "./contents.ts";
 
 /** Every later build works with the members, clients and data of this one. */
-const FROZEN_COMMIT = "fff73c2f";
+const FROZEN_COMMIT = "5e59bf45";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const folder = temporaryDir(afterAll);
@@ -118,14 +118,6 @@ test("upgraded and taken back under load, no program sees an error, and nothing 
       // It has caught up once it answers a read that asks the leader.
       await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
       await client.get("count/0", { timeoutMs: 60_000 });
-      // The entry of such a transaction has a newer form, which must wait until no member has the older build.
-      if (name === "n1" && main === MAIN) {
-        await using pinned = await connect({ ...options, ...ROOT, endpoints: [clientUrl], preferLeader: false });
-        await pinned
-          .txn()
-          .then(op.put("mixed", "1"), op.get("count/", { prefix: true }))
-          .commit();
-      }
       if (stop.signal.aborted) break;
     }
   }

@@ -1116,7 +1116,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "f-hello",
     what: "members greet each other with a new version",
-    edits: [{ in: "encodeHello", find: "bytes[0] = version;", replace: "bytes[0] = version + 1;" }],
+    edits: [{ in: "encodeHello", find: "bytes[0] = VERSION;", replace: "bytes[0] = VERSION + 1;" }],
     probe: { kind: "rule", file: "test/replica/hello.test.ts", name: "golden bytes" },
   },
   {

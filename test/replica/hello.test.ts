@@ -15,8 +15,7 @@ const header = {
 describe("what members tell each other at first", () => {
   test("golden bytes", () => {
     expectGoldenLines("hello", {
-      ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello, 2)])),
-      "of version 3": encodeHello(HELLOS["with data"]),
+      ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello)])),
       "head of a snapshot": encodeSnapshotHeader(header),
     });
   });
@@ -25,7 +24,7 @@ describe("what members tell each other at first", () => {
     for (const hello of Object.values(HELLOS)) {
       const bytes = encodeHello(hello);
       expect(decodeHello(bytes)).toEqual(hello);
-      expect(decodeHello(encodeHello(hello, 2))).toEqual(hello);
+      expect(() => decodeHello(Uint8Array.of(2, ...bytes.subarray(1)))).toThrow("malformed hello");
       const newer = Uint8Array.from([...bytes, 1, 2, 3]);
       newer[0]! += 1;
       expect(decodeHello(newer)).toEqual(hello);

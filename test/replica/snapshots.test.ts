@@ -17,8 +17,6 @@ const STALL_MS = 1_000;
 class Stream {
   readonly closed: string[] = [];
   gone = false;
-  /** The receiver is of 0.1.0, which answers each frame with the same byte. */
-  isOld = false;
   readonly near: Connection;
   readonly far: Connection;
 
@@ -28,7 +26,7 @@ class Stream {
       bufferedBytes: 0,
       send: (frame) => {
         if (this.gone && other() === this.far) return;
-        const bytes = this.isOld && other() === this.near ? Uint8Array.of(0) : frame.slice();
+        const bytes = frame.slice();
         world.clock.after(1, () => {
           if (this.closed.length === 0) other().onFrame(bytes);
         });
@@ -49,7 +47,6 @@ class Stream {
 async function rig(
   arrived: ReceiverHost["arrived"] = async (_from, _message, state) => state.close(),
   gone: () => boolean = () => false,
-  isOld = false,
 ) {
   const world = new SimulatedWorld({ seed: 4 });
   const warnings: string[] = [];
@@ -75,7 +72,6 @@ async function rig(
       openStream: async () => {
         stream = new Stream(world);
         stream.gone = gone();
-        stream.isOld = isOld;
         reception.accept(A, stream.far);
         return stream.near;
       },
@@ -116,14 +112,11 @@ test("a sender that falls silent is given up, and the next one is heard", async 
   expect(await world.until(() => ends.includes("2 ok"), 5_000)).toBe(true);
 });
 
-test.each([
-  ["0.1.0", "single revisions", true],
-  ["this build", "blocks", false],
-])("a receiver of %s gets %s", async (_build, form, isOld) => {
-  const { world, sender, ends, forms } = await rig(undefined, undefined, isOld);
+test("a follower gets whole blocks of revisions", async () => {
+  const { world, sender, ends, forms } = await rig();
   sender.start(B, 1);
   expect(await world.until(() => ends.length > 0, 5_000)).toBe(true);
-  expect([ends, forms]).toEqual([["1 ok"], [form]]);
+  expect([ends, forms]).toEqual([["1 ok"], ["blocks"]]);
 });
 
 test("a member that was added after the last flush gets no snapshot yet, because it would ignore it", async () => {

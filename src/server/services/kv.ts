@@ -3,7 +3,6 @@ import { StoreError } from "../../base/errors.ts";
 import { checkKey, checkLevel, checkPut, checkRange, checkTxn } from "../../kv/check.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
-import type { TxnCommand } from "../../machine/command.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { isReadOnlyTxn } from "../../protocol/kinds.ts";
@@ -11,7 +10,6 @@ import { isOneKey } from "../../protocol/range.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
-import { TXN_KEYS_VERSION } from "../../replica/hello.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Answers, Call, Handlers } from "./handlers.ts";
@@ -53,14 +51,6 @@ export function kvHandlers({
     if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
     return answers.answer(await answers.inSlices(replica.machine.startTxnRead(request), call));
   }
-  /** Puts the limit into the log entry, unless a member of an older build could not read the entry then. */
-  function limited(request: TxnRequest, call: Call): TxnCommand | Promise<Response> {
-    const { peerVersions } = replica;
-    const commandOf = (): TxnCommand =>
-      peerVersions.allRead(TXN_KEYS_VERSION) ? { ...request, maxKeys: maxTxnKeys } : request;
-    if (peerVersions.allRead(TXN_KEYS_VERSION) !== undefined) return commandOf();
-    return peerVersions.settle(TXN_KEYS_VERSION, call.deadline).then(() => answers.write(commandOf(), call));
-  }
   return {
     range: (request, call) => {
       checkRange(request);
@@ -80,7 +70,7 @@ export function kvHandlers({
     txn: (request, call) => {
       checkTxn(request, maxTxnOps);
       if (isReadOnlyTxn(request)) return readTxn(request, call);
-      return mayExceed(request, maxTxnKeys) ? limited(request, call) : request;
+      return mayExceed(request, maxTxnKeys) ? { ...request, maxKeys: maxTxnKeys } : request;
     },
     compact: async (request, call) => {
       const response = await answers.write(request, call);
