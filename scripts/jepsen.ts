@@ -6,12 +6,14 @@ import { randomInt } from "node:crypto";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { flags, seedOf, whole } from "./arguments.ts";
+import { count, flags, seedOf, whole } from "./arguments.ts";
 import { JEPSEN_FAULTS, jepsen, LONE_WORKLOADS, MIXED_WORKLOADS } from "./jepsen/jepsen.ts";
 import { writeRunFolder } from "./run-folder.ts";
 
 const USAGE = `usage: npm run jepsen -- [--seconds 60] [--nodes 3] [--faults all|none|A,B] [--workload mix|all|A,B]
          [--seed N] [--out DIR] [--history FILE] [--json] [--from DIR]
+       npm run crash -- [--rounds 20] [--writers 50] [--all] [--nodes 3] [--out DIR] [--json]
+  crash: the preset --crash. Kills the leader (--all: every member) in each round, while clients write
   --from: a checkout of an older release with its build. Members run it until they are restarted
   faults: ${JEPSEN_FAULTS.join(", ")}
   workloads: ${MIXED_WORKLOADS.join(", ")}, which run together (mix);
@@ -49,6 +51,10 @@ async function main(): Promise<number> {
         out: { type: "string" },
         history: { type: "string" },
         from: { type: "string" },
+        crash: { type: "boolean", default: false },
+        rounds: { type: "string" },
+        writers: { type: "string" },
+        all: { type: "boolean" },
         json: { type: "boolean", default: false },
       },
     },
@@ -57,20 +63,27 @@ async function main(): Promise<number> {
   const seconds = whole(values.seconds, "seconds", 1, 86_400);
   const nodes = whole(values.nodes, "nodes", 1, 7);
   const seed = values.seed === undefined ? randomInt(0x1_0000_0000) : seedOf(values.seed);
+  const { rounds = "20", writers = "50", all = false } = values;
+  const crash = values.crash ? { rounds: count(rounds, "rounds"), writers: count(writers, "writers"), all } : undefined;
+  if (crash === undefined && (values.rounds ?? values.writers ?? values.all) !== undefined) {
+    throw new Error("--rounds, --writers and --all are options of npm run crash");
+  }
   const faults =
-    values.faults === "all"
-      ? JEPSEN_FAULTS
-      : values.faults === "none"
-        ? []
+    crash !== undefined || values.faults === "none"
+      ? []
+      : values.faults === "all"
+        ? JEPSEN_FAULTS
         : some(values.faults, JEPSEN_FAULTS, "faults");
   const runs =
-    values.workload === "all"
-      ? [MIXED_WORKLOADS, ...LONE_WORKLOADS.map((name) => [name])]
-      : [
-          values.workload === "mix"
-            ? MIXED_WORKLOADS
-            : some(values.workload, [...MIXED_WORKLOADS, ...LONE_WORKLOADS], "workload"),
-        ];
+    crash !== undefined
+      ? [["crash"]]
+      : values.workload === "all"
+        ? [MIXED_WORKLOADS, ...LONE_WORKLOADS.map((name) => [name])]
+        : [
+            values.workload === "mix"
+              ? MIXED_WORKLOADS
+              : some(values.workload, [...MIXED_WORKLOADS, ...LONE_WORKLOADS], "workload"),
+          ];
   const alone = runs[0]!.find((name) => LONE_WORKLOADS.includes(name));
   if (runs[0]!.length > 1 && alone !== undefined) throw new Error(`--workload: ${alone} runs alone`);
   const main = join(root, "dist/cli/main.js");
@@ -81,7 +94,10 @@ async function main(): Promise<number> {
   const results: unknown[] = [];
   let ok = true;
   for (const workloads of runs) {
-    const replay = `npm run jepsen -- --seconds ${seconds} --nodes ${nodes} --faults ${quoted(values.faults)} --workload ${workloads.join(",")} --seed ${seed}`;
+    const replay =
+      crash !== undefined
+        ? `npm run crash -- --rounds ${rounds} --writers ${writers} --nodes ${nodes}${all ? " --all" : ""}`
+        : `npm run jepsen -- --seconds ${seconds} --nodes ${nodes} --faults ${quoted(values.faults)} --workload ${workloads.join(",")} --seed ${seed}`;
     say(replay);
     const out = join(
       values.out ?? join(root, ".jepsen"),
@@ -94,6 +110,7 @@ async function main(): Promise<number> {
       seconds: Math.ceil(seconds / runs.length),
       faults,
       workloads,
+      crash,
       seed,
       dir: data,
       main,

@@ -12,6 +12,7 @@ import { type Clock, sleep } from "../../src/platform/clock.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
+import { DEFAULTS } from "../../src/server/options.ts";
 import { checkLinearizability } from "../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../src/testing/checkers/verdict.ts";
 import { History } from "../../src/testing/history.ts";
@@ -29,6 +30,7 @@ import type { RunSummary } from "../../test/fault-runs/report.ts";
 import { KvWorkload, toKeyValue } from "../../test/fault-runs/workloads/kv.ts";
 import { TURN_WORKLOADS, type TurnWorkload } from "../../test/fault-runs/workloads/turns.ts";
 import { WatchWorkload } from "../../test/fault-runs/workloads/watches.ts";
+import { type CrashPreset, CrashWorkload } from "./crash.ts";
 import { canMount, ProcessCluster } from "./process-cluster.ts";
 
 export interface JepsenOptions {
@@ -38,6 +40,8 @@ export interface JepsenOptions {
   readonly faults: readonly string[];
   /** Names of `MIXED_WORKLOADS`, or one of `LONE_WORKLOADS`. */
   readonly workloads: readonly string[];
+  /** Runs the rounds of this preset. `seconds` is then ignored, and `faults` must be empty. */
+  readonly crash?: CrashPreset | undefined;
   /** Draws faults and operations. Real processes keep their own time: a seed repeats the plan, not the run. */
   readonly seed: number;
   readonly dir: string;
@@ -135,7 +139,8 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     },
     onHealth: (connected, quorum) => history.add({ type: "health", time: time.now(), connected, quorum }),
     smallDisks,
-    flags: FLAGS,
+    // Failover times count only with the default settings.
+    flags: options.crash === undefined ? FLAGS : [],
     ...(faketime === undefined ? {} : { faketime }),
     ...(options.oldMain === undefined ? {} : { oldMain: options.oldMain }),
   });
@@ -159,6 +164,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   const kvs: KvWorkload[] = [];
   const turns: TurnWorkload[] = [];
   let load: Load | undefined;
+  let crash: CrashWorkload | undefined;
   let watches: WatchWorkload | undefined;
   let collector: Collector | undefined;
   const working = () => (load === undefined ? kvs : [load.workload]);
@@ -177,7 +183,21 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     options.onProgress?.(`members run: pids ${cluster.pids.join(" ")}`);
     const urls = cluster.clientUrls();
     const makeLoad = LOADS[options.workloads[0]!];
-    if (makeLoad !== undefined) {
+    if (options.crash !== undefined) {
+      const { electionTimeoutMs } = DEFAULTS;
+      const client = await open(cluster.directUrls());
+      const workload = new CrashWorkload({
+        ...options.crash,
+        cluster,
+        client,
+        clock: time,
+        history,
+        electionTimeoutMs,
+      });
+      crash = workload;
+      load = { workload, check: () => workload.check() };
+      workload.start();
+    } else if (makeLoad !== undefined) {
       if (KEEPS_PAST.has(options.workloads[0]!)) cluster.compactLimit = () => 0;
       load = await makeLoad({
         ...{ clock: time, random, clients: await openSome(2 * nodes), open: (_, count) => openSome(count) },
@@ -220,7 +240,8 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     }
     const from = time.now();
     if (kinds.length > 0) nemesis.start();
-    for (let second = 1; second <= options.seconds; second++) {
+    await crash?.runRounds(options.onProgress);
+    for (let second = 1; crash === undefined && second <= options.seconds; second++) {
       await sleep(time, 1_000);
       if (second % 10 === 0 || second === options.seconds)
         options.onProgress?.(progress(second, options, history, nemesis, cluster));
@@ -285,7 +306,10 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     verdicts,
     operations,
     errors,
-    faults: Object.fromEntries(kinds.map((kind) => [kind, nemesis.counts.get(kind) ?? 0])),
+    faults:
+      crash === undefined
+        ? Object.fromEntries(kinds.map((kind) => [kind, nemesis.counts.get(kind) ?? 0]))
+        : { kill: crash.failoversMs.length },
     rareEvents: Object.fromEntries(Object.entries(cluster.counters.toJSON()).filter(([, count]) => count > 0)),
     skipped,
   };

@@ -191,12 +191,16 @@ export class ProcessCluster implements FaultControls {
     return best?.name;
   }
 
-  /** All run, one leads, and all have applied as much. */
-  get converged(): boolean {
+  /** All run, one leads, and the others follow. */
+  get isLed(): boolean {
     const roles = this.#names.map((name) => this.#statusOf.get(name)?.role);
-    const applied = new Set(this.#names.map((name) => this.#applied.get(name)));
-    const led = roles.filter((role) => role === "leader").length === 1;
-    return led && roles.every((role) => role === "leader" || role === "follower") && applied.size === 1;
+    const leaders = roles.filter((role) => role === "leader").length;
+    return leaders === 1 && roles.every((role) => role === "leader" || role === "follower");
+  }
+
+  /** One leads, and all have applied the same entries. */
+  get converged(): boolean {
+    return this.isLed && new Set(this.#names.map((name) => this.#applied.get(name))).size === 1;
   }
 
   async until(holds: () => boolean, limitMs: number): Promise<boolean> {

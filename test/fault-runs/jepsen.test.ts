@@ -2,6 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
+import { checkAcknowledged, checkFailovers } from "../../scripts/jepsen/crash.ts";
 import { History, operationsOf } from "../../src/testing/history.ts";
 import { quorate, type Ran } from "../cli/run.ts";
 import { built } from "../support/build.ts";
@@ -56,5 +57,36 @@ describe("npm run jepsen", () => {
     expect(run!.ok, stderr).toBe(true);
     expect(run!.verdicts).toHaveProperty([promise]);
     expect(run!.operations.ok).toBeGreaterThan(0);
+  });
+});
+
+describe("npm run crash", () => {
+  test("no acknowledged write is lost when all members are killed", async () => {
+    const args = ["--crash", "--all", "--rounds", "1", "--writers", "5", "--out", temporaryDir(), "--json"];
+    const { code, stdout, stderr } = await jepsen(...args);
+    expect(code, stderr).toBe(0);
+    const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;
+    expect(run).toMatchObject({
+      faults: { kill: 1 },
+      verdicts: { "acknowledged puts and deletes survive": { verdict: "ok" } },
+    });
+  });
+
+  test.each([
+    ["a lost put", "1", undefined],
+    ["a wrong value", "1", "2"],
+    ["a lost delete", undefined, "1"],
+  ])("%s is a violation", (_name, acknowledged, found) => {
+    const store = new Map(found === undefined ? [] : [["a", found]]);
+    expect(checkAcknowledged(new Map([["a", acknowledged]]), store).verdict).toBe("violation");
+  });
+
+  test("a slow median or one very slow failover is a violation", () => {
+    const runs = [
+      [0.1, 1, 3],
+      [0.1, 1.1, 1.1],
+      [0.1, 0.1, 3.1],
+    ];
+    expect(runs.map((times) => checkFailovers(times).verdict)).toEqual(["ok", "violation", "violation"]);
   });
 });
