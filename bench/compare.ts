@@ -1,5 +1,5 @@
 /**
- * `npm run bench:compare`: quorate, etcd and antietcd, three nodes each, on this machine and disk, in interleaved rounds:
+ * `npm run bench:compare`: quorate and etcd, three nodes each, on this machine and disk, in interleaved rounds:
  * medians, ratios, budgets. Only ratios within one run count, for a machine's speed drifts.
  *
  * --only put,get    these questions alone (`--list` names them)
@@ -11,7 +11,6 @@
 import { writeFileSync } from "node:fs";
 import { flags } from "../scripts/arguments.ts";
 import { built } from "../test/support/build.ts";
-import { antietcd } from "./compare/antietcd.ts";
 import { verdicts } from "./compare/budgets.ts";
 import { writeCharts } from "./compare/charts.ts";
 import type { Contender } from "./compare/cluster.ts";
@@ -48,7 +47,7 @@ const QUESTIONS: readonly Question[] = [
 const { values } = flags({
   options: {
     only: { type: "string" },
-    contenders: { type: "string", default: "quorate,etcd,antietcd,pipe" },
+    contenders: { type: "string", default: "quorate,etcd,pipe" },
     baseline: { type: "string" },
     rounds: { type: "string", default: "5" },
     seconds: { type: "string", default: "5" },
@@ -137,7 +136,6 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
     quorate: () => QUORATE,
     "quorate-tls": () => encrypted(scratch),
     etcd: () => etcd(scratch),
-    antietcd,
     pipe: () => PIPE,
     "pipe-keys": () => PIPE_WITH_KEYS,
   };

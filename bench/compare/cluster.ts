@@ -1,4 +1,4 @@
-/** A running cluster of any contender, as the benchmarks see it. What differs lies in quorate.ts, etcd.ts, antietcd.ts. */
+/** A running cluster of any contender, as the benchmarks see it. What differs lies in quorate.ts and etcd.ts. */
 import type { ChildProcess } from "node:child_process";
 import { openSync, readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** One run of a load generator: its flags, its line of figures. The generators are ../quorate-load.ts, ../etcd-load and ../antietcd-load.ts. */
+/** One run of a load generator: its flags, its line of figures. The generators are ../quorate-load.ts and ../etcd-load. */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";
 import type { Scratch } from "../support/scratch.ts";

@@ -1,6 +1,6 @@
 /**
  * The load generators' common part: as many loops as there are clients, each with one operation under way, and one line of
- * figures at the end. quorate-load.ts and antietcd-load.ts say how their store is spoken to; etcd-load does the same in Go.
+ * figures at the end. quorate-load.ts and pipe-load.ts say how their store is spoken to; etcd-load does the same in Go.
  */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";

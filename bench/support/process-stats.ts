@@ -32,6 +32,6 @@ export function threadsSeconds(pid: number): number {
 }
 
 /** Processor time of the main thread. Finer than `cpuSeconds`, but up to a few milliseconds late while the thread runs. */
-export function mainThreadSeconds(pid: number): number {
+function mainThreadSeconds(pid: number): number {
   return Number(readFileSync(`/proc/${pid}/schedstat`, "utf8").split(" ")[0]) / 1e9;
 }

@@ -3,6 +3,8 @@
  * follows 3.6), what docs/etcd-differences.md says, and what names a member or a moment. Each narrows the comparison by
  * that much and no more.
  *
+ * CI compares with Debian's etcd-server, which is 3.4. So it needs the normalisers for releases before 3.6.
+ *
  * The other rows of 0.2 do not show here: they are about users, the lack of a leader, the size of a log before a snapshot,
  * the command line, `/health`, and a call that 3.4 does not have.
  */
