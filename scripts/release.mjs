@@ -1,6 +1,6 @@
 /**
  * `npm run release`: checks everything, chooses the version, and pushes a tag. The tag starts `.github/workflows/release.yml`, which publishes the
- * package with a proof of where it was built. CONTRIBUTING.md says how the version is chosen.
+ * package through npm's trusted publishing, with provenance. CONTRIBUTING.md says how the version is chosen.
  *
  * With `--dry-run`, it makes and checks the package in a folder of its own, says what would be published, and changes nothing.
  */
@@ -91,11 +91,15 @@ if (isTrial) {
 console.log(`Checking ${version}. This takes about half an hour.`);
 run("npm", "run", "release:check");
 
-// The proof names the repository, and npm compares it with this address.
+// npm publishes only if this address names the repository in which the workflow runs.
 const repository = git("remote", "get-url", "origin").replace(/^git@([^:]+):/, "https://$1/");
 run("npm", "pkg", "set", `repository=git+${repository}`);
 write(version, changelog);
 git("commit", "--all", "--message", `release: ${version}`);
 git("tag", "--annotate", `v${version}`, "--message", `quorate ${version}`);
 git("push", "--atomic", "origin", "main", `v${version}`);
-console.log(`v${version} is pushed. Its release begins now.`);
+// npm can trust a workflow only for a package that exists.
+const next = isFirst
+  ? 'Publish this first release by hand: follow "The first release" in CONTRIBUTING.md.'
+  : "The workflow publishes it now.";
+console.log(`v${version} is pushed. ${next}`);

@@ -7,7 +7,7 @@ import { FAILURES } from "../src/base/errors.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
 const PAGES = [
-  ...["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"],
+  ...["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"],
   ...readdirSync("docs", { recursive: true, encoding: "utf8" })
     .filter((name) => name.endsWith(".md") && !name.startsWith("reference/"))
     .map((name) => `docs/${name}`),

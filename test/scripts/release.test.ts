@@ -36,7 +36,7 @@ test("a release has its version everywhere, and its tag starts the publication",
   expect([git("status", "--porcelain"), git("tag")]).toEqual(["", ""]);
   expect(() => release("--dry-run", "1")).toThrow('"1" is no version');
 
-  expect(release()).toContain("checked");
+  expect(release()).toMatch(/checked[\s\S]+Publish this first release by hand/);
   expect(git("ls-remote", "--tags", "origin")).toContain("refs/tags/v0.1.0");
   expect(readFileSync(join(clone, "CHANGELOG.md"), "utf8")).toMatch(
     /## Unreleased\n\n## 0\.1\.0 \(.+\)\n\n- The first line/,
@@ -50,7 +50,7 @@ test("a release has its version everywhere, and its tag starts the publication",
     write("CHANGELOG.md", `# Changelog\n\n## Unreleased\n\n${line}\n`);
     expect(() => release()).toThrow("commit your changes first");
     commit();
-    release();
+    expect(release()).toContain("The workflow publishes it now.");
     expect(git("describe", "--tags", "origin/main")).toBe(`v${version}`);
     expect(readFileSync(join(clone, "src/base/version.ts"), "utf8")).toContain(`"${version}"`);
     expect(JSON.parse(readFileSync(join(clone, "package.json"), "utf8"))).toMatchObject({ version });
