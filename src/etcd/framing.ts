@@ -133,12 +133,11 @@ export class MessageDeframer {
 /** Encodes the percent sign, and all bytes that are not printable ASCII. */
 export function percentEncoded(text: string): string {
   if (/^[ -$&-~]*$/.test(text)) return text;
-  let encoded = "";
-  for (const byte of encodeUtf8(text)) {
+  // Not `+=`: until such a string is read, it keeps each of its parts in memory.
+  return Array.from(encodeUtf8(text), (byte) => {
     const isPlain = byte >= 0x20 && byte <= 0x7e && byte !== 0x25;
-    encoded += isPlain ? String.fromCharCode(byte) : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
-  }
-  return encoded;
+    return isPlain ? String.fromCharCode(byte) : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
+  }).join("");
 }
 
 /** Returns a malformed text unchanged. */

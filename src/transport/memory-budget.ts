@@ -5,6 +5,8 @@
  * - Above three quarters of the limit, new requests are rejected, except on connections that hold little.
  * - Above the limit, the connection that holds most is closed. So clients that do not read cannot lock others out.
  * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit.
+ * - Requests in flight outlive their connection, so closing it frees nothing. Each address gets only a part of that
+ *   sixteenth for them.
  */
 
 export const CLIENT_MEMORY_BYTES: number = 1 << 30;
@@ -14,6 +16,8 @@ const UNAUTHENTICATED_SHARE = 0.0625;
 const ADMITTED_SHARE = 3 / 4;
 /** A connection below this part of a limit may send requests even if other connections have filled the budget. */
 const SMALL_SHARE = 1 / 64;
+/** Below `1 - ADMITTED_SHARE`, so that the abandoned requests of one address do not lock out small connections. */
+const ADDRESS_SHARE = 0.125;
 const READ_SHARE = 0.5;
 const CHUNK_OVERHEAD = 256;
 /** Short chunks are cut from shared buffers of this size. */
@@ -47,10 +51,18 @@ class Pool {
   }
 }
 
+/** The accounts of one address that never had a valid login, and are open or have requests in flight. */
+interface Origin {
+  readonly address: string;
+  accounts: number;
+  heldBytes: number;
+}
+
 interface Pools {
   readonly all: Pool;
   /** Connections that never had a valid login. Their limit applies only while authentication is enabled. */
   readonly unauthenticated: Pool;
+  readonly origins: Map<string, Origin>;
   readonly isAuthEnabled: () => boolean;
   readBytes: number;
 }
@@ -60,7 +72,7 @@ export class MemoryBudget {
 
   constructor(limitBytes: number = CLIENT_MEMORY_BYTES, isAuthEnabled: () => boolean = () => false) {
     const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE);
-    this.#pools = { all: new Pool(limitBytes), unauthenticated, isAuthEnabled, readBytes: 0 };
+    this.#pools = { all: new Pool(limitBytes), unauthenticated, origins: new Map(), isAuthEnabled, readBytes: 0 };
   }
 
   /** The bytes that all connections and all reads in progress hold. */
@@ -73,9 +85,12 @@ export class MemoryBudget {
     return this.#pools.isAuthEnabled();
   }
 
-  /** `onEvicted` must close the connection. It runs within a charge of any account, so it must call no handlers. */
-  open(onEvicted: () => void): MemoryAccount {
-    return new MemoryAccount(this.#pools, onEvicted);
+  /**
+   * `onEvicted` must close the connection. It runs within a charge of any account, so it must call no handlers.
+   * `address` is the caller's host, without the port.
+   */
+  open(onEvicted: () => void, address: string = ""): MemoryAccount {
+    return new MemoryAccount(this.#pools, onEvicted, address);
   }
 
   /** Charges the partial result of a read that takes several turns. A negative number releases it. */
@@ -98,12 +113,16 @@ export class MemoryAccount {
   #heldBytes = 0;
   #hasLogin = false;
   #isClosed = false;
+  #origin: Origin | undefined;
 
-  constructor(pools: Pools, onEvicted: () => void) {
+  constructor(pools: Pools, onEvicted: () => void, address: string) {
     this.#pools = pools;
     this.#onEvicted = onEvicted;
     pools.all.open.add(this);
     pools.unauthenticated.open.add(this);
+    this.#origin = pools.origins.get(address) ?? { address, accounts: 0, heldBytes: 0 };
+    this.#origin.accounts += 1;
+    pools.origins.set(address, this.#origin);
   }
 
   get bytes(): number {
@@ -130,13 +149,25 @@ export class MemoryAccount {
     const { unauthenticated } = this.#pools;
     unauthenticated.open.delete(this);
     unauthenticated.openBytes -= this.bytes;
+    this.#leaveOrigin();
+  }
+
+  #leaveOrigin(): void {
+    const origin = this.#origin;
+    if (origin === undefined) return;
+    this.#origin = undefined;
+    origin.heldBytes -= this.#heldBytes;
+    if (--origin.accounts === 0) this.#pools.origins.delete(origin.address);
   }
 
   /** Whether to accept a request, or the response to a read, that takes so many bytes. */
   hasRoom(bytes: number): boolean {
     const { all, unauthenticated, readBytes } = this.#pools;
     if (this.#isClosed || !all.admits(this.bytes, bytes, readBytes)) return false;
-    return !this.isUnauthenticated || unauthenticated.admits(this.bytes, bytes, 0);
+    if (!this.isUnauthenticated) return true;
+    return (
+      this.#origin!.heldBytes < unauthenticated.limit * ADDRESS_SHARE && unauthenticated.admits(this.bytes, bytes, 0)
+    );
   }
 
   /** Charges memory that is freed when the connection closes. A negative number releases it earlier. */
@@ -149,7 +180,9 @@ export class MemoryAccount {
   /** Charges work that may outlive the connection. The caller must release it, with a negative number. */
   hold(bytes: number): void {
     this.#heldBytes += bytes;
+    if (this.#origin !== undefined) this.#origin.heldBytes += bytes;
     this.#charge(bytes);
+    if (this.#isClosed && this.#heldBytes === 0) this.#leaveOrigin();
   }
 
   close(): void {
@@ -162,6 +195,7 @@ export class MemoryAccount {
       pool.closedBytes += this.#heldBytes;
     }
     this.#bufferedBytes = 0;
+    if (this.#heldBytes === 0) this.#leaveOrigin();
   }
 
   evict(): void {

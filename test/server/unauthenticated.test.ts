@@ -1,17 +1,22 @@
 /** Limits on the work that callers cause before they log in (docs/limits.md). Their memory is in client-memory.test.ts. */
 import { once } from "node:events";
 import { IncomingMessage } from "node:http";
+import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { deferred } from "../../src/base/deferred.ts";
 import { decodeError, encodeClientHello, encodeRequest } from "../../src/protocol/codec.ts";
 import { NOBODY } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
+import { httpUrl } from "../../src/protocol/urls.ts";
+import { Replica } from "../../src/replica/replica.ts";
 import { Dispatcher } from "../../src/server/services/dispatcher.ts";
 import { Host } from "../../src/testing/world.ts";
 import { ANSWER_HEADER, FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
 import { type HttpExchange, serveReads } from "../../src/transport/exchange.ts";
 import { decodeFrame } from "../../src/transport/frame.ts";
+import { MemoryBudget } from "../../src/transport/memory-budget.ts";
 import { TlsAcceptor } from "../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
@@ -84,6 +89,14 @@ test("all addresses together get 48 password checks, and an administrator can st
   const added = outcome(server.handle({ kind: "userAdd", name: "new", password: PASSWORD }, { timeoutMs: 60_000 }));
   expect(await story.settle(Promise.all(logins))).toEqual([...Array(48).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
   expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
+});
+
+test("at most 1,024 logins wait for one password check", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (): Promise<string> => send({ kind: "authenticate", name: "root", password: PASSWORD }, "10.0.0.1:1");
+  const logins = Array.from({ length: 1_025 }, login);
+  expect(await story.settle(Promise.all(logins))).toEqual([...Array(1_024).fill("done"), "TOO_MANY_REQUESTS"]);
+  expect(await story.settle(login())).toBe("done");
 });
 
 test("an address without a free password check is rejected whatever its password", async () => {
@@ -243,4 +256,68 @@ test("the body of a request for a page is dropped while the page is not ready", 
   const body = "a".repeat(1_200_000);
   socket.write(`${GET}Content-Length: ${body.length}\r\n\r\n${body}`);
   await expect.poll(() => hasEnded, { timeout: 5_000 }).toBe(true);
+});
+
+test("the requests in flight of one address get an eighth of the unauthenticated share", () => {
+  const budget = new MemoryBudget(16 * 8_000, () => true);
+  const open = (address: string) => budget.open(() => {}, address);
+  const first = open("10.0.0.1");
+  first.hold(999);
+  expect(first.hasRoom(1)).toBe(true);
+  first.hold(1);
+  first.close();
+  const [second, other] = [open("10.0.0.1"), open("10.0.0.2")];
+  expect([second.hasRoom(1), other.hasRoom(1)]).toEqual([false, true]);
+  first.hold(-1_000);
+  expect(second.hasRoom(1)).toBe(true);
+  // The requests of a connection that has logged in do not count.
+  second.hold(1_000);
+  second.authenticate();
+  expect([second.hasRoom(1), open("10.0.0.1").hasRoom(1)]).toEqual([true, true]);
+});
+
+function http2Session(url: string) {
+  const session = connectHttp2(httpUrl(url)).on("error", () => {});
+  onTestFinished(() => void session.destroy());
+  return session;
+}
+
+test("requests whose bodies end together are admitted one by one", async () => {
+  // The requests in flight of one address may take 16 KiB, and each of these takes 11 KiB.
+  const node = await openNode({ maxClientMemoryBytes: 2 << 20 });
+  await enableUsers(node.client());
+  const leader = deferred<void>();
+  const reads = vi.spyOn(Replica.prototype, "linearizable").mockReturnValue(leader.promise);
+  onTestFinished(() => reads.mockRestore());
+  const session = http2Session(node.clientUrl!);
+  const calls = [0, 1, 2].map(() => session.request({ ":method": "POST", ":path": "/v3/kv/put" }));
+  const statuses = calls.map(async (call) => (await once(call, "response"))[0][":status"]);
+  const body = JSON.stringify({ key: "YQ==" }).padEnd(5_000);
+  await Promise.all(calls.map((call) => new Promise((resolve) => call.write(body, resolve))));
+  await new Promise((resolve) => session.ping(resolve));
+  for (const call of calls) call.end();
+  expect(await Promise.race(statuses)).toBe(429);
+  leader.resolve();
+  expect((await Promise.all(statuses)).sort()).toEqual([400, 400, 429]);
+});
+
+test("the error for an unknown gRPC method quotes 128 characters of the path", async () => {
+  const session = http2Session((await openNode()).clientUrl!);
+  const call = session.request({
+    ":method": "POST",
+    ":path": `/${"a".repeat(128)}`,
+    "content-type": "application/grpc",
+  });
+  const [headers] = await once(call.end(), "response");
+  expect(headers["grpc-message"]).toBe(`unknown service ${"a".repeat(127)}`);
+});
+
+test("a long version of a client does not become a label in /metrics", async () => {
+  const url = httpUrl((await openNode()).clientUrl!);
+  for (const version of ["3.999", "3.1000"]) {
+    const headers = { "grpc-metadata-client-api-version": version };
+    await (await fetch(`${url}/v3/auth/status`, { method: "POST", headers })).text();
+  }
+  const page = await (await fetch(`${url}/metrics`)).text();
+  expect([page.includes('version="3.999"'), page.includes('version="3.1000"')]).toEqual([true, false]);
 });

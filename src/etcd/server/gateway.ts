@@ -98,6 +98,8 @@ export class Gateway {
     };
     exchange.onEnd = () => {
       const ask = async (): Promise<void> => {
+        // Many requests may have been admitted while none of them was complete.
+        this.#admit(body, caller);
         const bytes = body.length === 0 ? NOTHING : body.join();
         body.drop();
         const request = handler.method.request.fromJson(bytes);

@@ -23,6 +23,8 @@ import { admitResponse, refusalFor } from "./refusals.ts";
 
 const HEADERS: Headers = { "content-type": "application/grpc" };
 const OK: Headers = { "grpc-status": "0" };
+/** An error quotes this much of a path. A few compressed bytes can name a long path, and headers have no flow control. */
+const QUOTED_PATH_MAX = 128;
 
 export interface GrpcOptions {
   readonly service: Service;
@@ -58,7 +60,7 @@ export class GrpcListener {
 
   /** The errors have etcd's texts, because some clients depend on them. */
   #unknown(path: string): GrpcError {
-    const [, service = "", method = ""] = path.split("/");
+    const [, service = "", method = ""] = path.slice(0, QUOTED_PATH_MAX).split("/");
     const isKnown = [...this.#byPath.keys()].some((known) => known.startsWith(`/${service}/`));
     const what = isKnown ? `unknown method ${method} for service ${service}` : `unknown service ${service}`;
     return new GrpcError(GRPC.UNIMPLEMENTED, what);

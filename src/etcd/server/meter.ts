@@ -18,6 +18,8 @@ import {
 
 /** The most client versions that are counted apart. Clients may send any text, and Prometheus keeps them all. */
 const VERSIONS_MAX = 20;
+/** Short, because a version stays in every page of `/metrics`. */
+const VERSION = /^\d{1,3}\.\d{1,3}$/;
 const UNKNOWN = "unknown";
 
 export class Meter implements ListenerMetrics {
@@ -112,7 +114,7 @@ export class Meter implements ListenerMetrics {
   }
 
   #newVersion(version: string): { unary: number; stream: number } {
-    if (this.requests.size >= VERSIONS_MAX || !/^\d+\.\d+$/.test(version)) return this.requests.get(UNKNOWN)!;
+    if (this.requests.size >= VERSIONS_MAX || !VERSION.test(version)) return this.requests.get(UNKNOWN)!;
     const counts = { unary: 0, stream: 0 };
     this.requests.set(version, counts);
     return counts;

@@ -45,6 +45,8 @@ const HASHES_SHARE = 0.75;
 const HASHES_MAX = HASHES_SHARE * PASSWORDS_WAITING_MAX;
 /** The most password checks for one address, so that a flood from one machine does not lock out the others. */
 const HASHES_PER_ADDRESS_MAX = 16;
+/** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
+const LOGINS_PER_HASH_MAX = 1_024;
 
 interface Fitted {
   readonly passwordNumber: number;
@@ -59,7 +61,7 @@ export class Logins {
   /** The last right password of each user, as a keyed hash. */
   readonly #fitted = new Map<number, Fitted>();
   /** Hashes under way. After a restart, all connections of a program log in at once, and share one hash. */
-  readonly #fitting = new Map<string, Promise<boolean>>();
+  readonly #fitting = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
   /** The address of each password check in `#fitting` that came over a socket. */
   readonly #addresses = new Map<string, string>();
   /** Tokens that were just found to be no valid JWT. A frame may have many requests, and a signature is slow to verify. */
@@ -222,9 +224,10 @@ export class Logins {
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
       return true;
     if (address !== undefined) this.#addresses.set(name, address);
-    const fitting = this.#fitting.get(name) ?? passwords.fits(password, user?.hash || NO_HASH);
+    const fitting = this.#fitting.get(name) ?? { fits: passwords.fits(password, user?.hash || NO_HASH), logins: 0 };
+    if (++fitting.logins > LOGINS_PER_HASH_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#fitting.set(name, fitting);
-    const fits = await fitting.finally(() => {
+    const fits = await fitting.fits.finally(() => {
       this.#fitting.delete(name);
       this.#addresses.delete(name);
     });

@@ -500,7 +500,7 @@ class WebSocketListener implements Listener {
       const message = "the memory budget for clients is used up, and this connection holds most of it";
       this.#refusals.note(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
       socket.destroy();
-    });
+    }, hostOf(remote));
     this.#accounts.set(socket, account);
     if (account.isUnauthenticated) this.#unauthenticated.add(socket, remote);
     socket.on("close", () => this.#forget(socket));
