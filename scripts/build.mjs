@@ -27,7 +27,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { createRequire } from "node:module";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync } from "node:zlib";
 
@@ -38,8 +38,8 @@ const require = createRequire(import.meta.url);
 
 /** The package is built from these. */
 const SOURCES = ["src", "scripts/build.mjs", "package.json", "tsconfig.json", "tsconfig.build.json"];
-/** Stay packages: LevelDB has a native part, `pino` is large, and projects want to update `ws`, which reads the bytes of strangers. */
-const PACKAGES = ["level", "pino", "ws"];
+/** npm installs the `dependencies`, so they stay outside. Every other library is bundled, and is a devDependency (docs/decisions/0015). */
+const PACKAGES = Object.keys(require("../package.json").dependencies);
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
@@ -167,6 +167,20 @@ function named(text) {
   return text.replaceAll(/(?<![\w$.#])_(\w+)/g, (own, name) => (classes.has(name) ? name : own));
 }
 
+/**
+ * Shortens the names of local variables and private fields, which saves a fifth of the code. Functions, classes and methods keep their names
+ * for stack traces. esbuild cannot do that. This minifier would rename private methods too, so they pass through it as ordinary properties.
+ */
+function withShortVariables(path, text) {
+  const { minifySync } = require("rolldown/utils");
+  const options = { compress: false, mangle: { toplevel: false, keepNames: true } };
+  const methods = new Set(text.match(/#\w+(?=\()/g));
+  const masked = text.replaceAll(/#\w+/g, (name) => (methods.has(name) ? name.replace("#", "__private__") : name));
+  const { code, errors } = minifySync(path, masked, options);
+  if (errors.length > 0) throw new Error(`cannot minify ${path}: ${errors[0].message}`);
+  return code.replaceAll("__private__", "#");
+}
+
 /** esbuild also breaks long lines inside of strings, and Rollup would indent the second half, which changes the string. */
 function wholeStrings(text) {
   return text.replaceAll(/(?<!\\)((?:\\\\)*)\\\n/g, "$1");
@@ -184,12 +198,16 @@ function withoutLine(text, name = "StoreError") {
 /** Their licences ask for it. */
 function writeLicences(inputs) {
   const packages = new Set(inputs.flatMap((path) => path.match(/^.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []));
-  const texts = [...packages].sort().map((path) => {
+  // Packages with the same text share one copy of it.
+  const headings = new Map();
+  for (const path of [...packages].sort()) {
     const { name, version, license } = JSON.parse(readFileSync(join(root, path, "package.json"), "utf8"));
     const file = readdirSync(join(root, path)).find((entry) => /^licen[cs]e/i.test(entry));
     if (file === undefined) throw new Error(`${name} has no text of its licence, which the package must contain`);
-    return `${name} ${version} (${license})\n\n${readFileSync(join(root, path, file), "utf8").trim()}\n`;
-  });
+    const text = readFileSync(join(root, path, file), "utf8").trim();
+    headings.set(text, `${headings.get(text) ?? ""}${name} ${version} (${license})\n`);
+  }
+  const texts = [...headings].map(([text, heading]) => `${heading}\n${text}\n`);
   writeFileSync(join(fresh, "LICENSES.txt"), texts.join(`\n${"-".repeat(80)}\n\n`));
 }
 
@@ -213,7 +231,7 @@ function bundle() {
   const parts = { absWorkingDir: root, outdir: join(fresh, "cjs"), bundle: true, splitting: true, write: false };
   const define = { COMMIT: JSON.stringify(commit()) };
   const target = { platform: "node", target: "es2022", logLevel: "error", define };
-  // Names stay, and lines stay short, because Node.js prints them when a program ends with an error.
+  // Lines stay short, because Node.js prints them when a program ends with an error.
   const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160, legalComments: "none" };
   const cjs = { ...small, format: "cjs", platform: "node", supported: { "dynamic-import": false } };
   // Some bundlers make an ES module of it, which has no `__filename`. Packages that are not in the bundle are looked for beside it.
@@ -222,13 +240,16 @@ function bundle() {
   mkdirSync(join(fresh, "cjs"));
   const node = buildSync({
     ...{ ...parts, ...target, entryPoints, format: "esm", external: PACKAGES },
+    // Unused code can be dropped only from ES modules.
+    mainFields: ["module", "main"],
     metafile: true,
   });
   for (const { path, text } of node.outputFiles) {
     const url = { define: { "import.meta.url": "ownUrl" }, banner: text.includes("import.meta.url") ? banner : "" };
-    // Nobody looks for names in the libraries that make certificates, and these are a fifth of everything.
-    const minifyIdentifiers = path.includes("certificates-");
-    const code = wholeStrings(transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code);
+    // Nobody looks for names in the libraries for certificates and logs, and these are a fifth of everything.
+    const minifyIdentifiers = /^(certificates|logging)-/.test(basename(path));
+    const short = withShortVariables(path, constants(text));
+    const code = wholeStrings(transformSync(short, { ...cjs, ...url, minifyIdentifiers }).code);
     writeFileSync(path, minifyIdentifiers ? code : withoutLine(named(code)));
   }
 

@@ -2,7 +2,7 @@
  * Prints answers in etcdctl's formats (etcd-semantics 14.2 and 14.3). Scripts read this output, so the tests compare
  * every byte.
  */
-import { createRequire } from "node:module";
+import Table from "cli-table3";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts";
@@ -508,8 +508,6 @@ function halfToEven(value: number): number {
 
 /** Headings are in capitals and centred, cells are aligned to the right. */
 function table(head: readonly string[], rows: readonly Row[]): string {
-  // Loaded here, because most commands print no table and start sooner without it.
-  const Table = createRequire(import.meta.url)("cli-table3") as typeof import("cli-table3");
   const built = new Table({
     head: head.map((name) => name.replace(/[_.]/g, " ").toUpperCase()),
     chars: {

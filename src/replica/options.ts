@@ -115,7 +115,7 @@ export interface ReplicaWorld extends World {
   readonly network: Network;
   /** The size at which a segment of the log is full. Default 16 MiB. */
   readonly segmentBytes?: number;
-  /** For the simulator, where applying must take virtual time. */
+  /** @internal For the simulator, where applying must take virtual time. */
   readonly turns?: ApplierTurns | undefined;
 }
 

@@ -2,7 +2,6 @@ import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape
 import type { PageMode } from "../protocol/kinds.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
-import type { AutoCompactionMode } from "./keepers/compactor.ts";
 
 export interface ServerOptions extends ReplicaOptions {
   /**
@@ -64,7 +63,7 @@ export interface ServerOptions extends ReplicaOptions {
   /** The most watches of this member. Further ones are refused with `TOO_MANY_REQUESTS`. Default 262,144. */
   readonly maxWatchers?: number | undefined;
   /** Whether `autoCompactionRetention` is a time ("periodic", the default) or a number of revisions ("revision"). */
-  readonly autoCompactionMode?: AutoCompactionMode | undefined;
+  readonly autoCompactionMode?: "periodic" | "revision" | undefined;
   /**
    * How much history to keep. "periodic": hours, or a period such as "10m"; default 1 hour. "revision": the number of
    * revisions. 0 turns automatic compaction off.
@@ -101,7 +100,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   authTokenTtlMs: aboveZero,
   watchProgressIntervalMs: aboveZero,
   maxWatchers: positive,
-  autoCompactionMode: oneOf<AutoCompactionMode>({ periodic: true, revision: true }),
+  autoCompactionMode: oneOf<"periodic" | "revision">({ periodic: true, revision: true }),
   autoCompactionRetention: shape("a number or text", (value) => typeof value === "string" || typeof value === "number"),
   autoCompactionIntervalMs: aboveZero,
   quotaBytes: integer,

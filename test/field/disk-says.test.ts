@@ -1,6 +1,6 @@
 /** A member that cannot use its disk says what to do first. */
 import { spawnSync } from "node:child_process";
-import { cpSync, existsSync, readFileSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -36,12 +36,11 @@ test.skipIf(!canMount)("a directory on a read-only disk: copy it, then save it (
 test("a program that was deployed without LevelDB hears which package is missing, and nothing is created", () => {
   const root = temporaryDir();
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
-  withPackages(root, ...Object.keys(dependencies).filter((name) => name !== "level" && !name.startsWith("@")));
-  symlinkSync(join(ROOT, "node_modules/@noble"), join(root, "node_modules/@noble"));
+  withPackages(root, ...Object.keys(dependencies).filter((name) => name !== "level"));
   for (const part of ["package.json", "dist"]) {
     cpSync(join(ROOT, part), join(root, "node_modules/quorate", part), { recursive: true });
   }
-  const program = `import { Node } from "./node_modules/quorate/dist/index.js";
+  const program = `import { Node } from "./node_modules/quorate/dist/index.mjs";
     const inMemory = await Node.open();
     await inMemory.close();
     await Node.open({ dir: "data" }).catch((error) => console.log(error.code, error.message));`;

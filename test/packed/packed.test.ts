@@ -1,5 +1,15 @@
 /** The packed file, as users install it, on each runtime and in the output of each bundler. `program.mjs` does the same everywhere. */
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { findBun } from "../field/support/bun.ts";
@@ -24,11 +34,42 @@ function folder(name: string): string {
   return dir;
 }
 
-it("has what its README links to, and speaks TLS", async () => {
-  for (const [, link] of readFileSync(join(ROOT, "README.md"), "utf8").matchAll(/\]\(([^):#]+)/g)) {
-    // The reference is made of the comments in `dist/types`, which are packed already.
-    if (link !== "docs/api/README.md") expect(packed).toContain(link);
-  }
+/** The files below a directory, with their paths. */
+function filesIn(dir: string): string[] {
+  const entries = readdirSync(dir, { recursive: true, withFileTypes: true });
+  return entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
+}
+
+const bundledCode = (): string =>
+  filesIn(join(project, "node_modules/quorate/dist/cjs"))
+    .map((file) => readFileSync(file, "utf8"))
+    .join("\n");
+
+it("takes at most 12 MB when it is installed, with its dependencies", () => {
+  const bytes = filesIn(join(project, "node_modules")).reduce((sum, file) => sum + statSync(file).size, 0);
+  expect(bytes).toBeLessThanOrEqual(12_000_000);
+});
+
+it("installs no package that it bundles, and loads each dependency", () => {
+  const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
+  const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
+  expect(bundled).toContain("commander");
+  expect(bundled.filter((name) => existsSync(join(project, "node_modules", name)))).toEqual([]);
+
+  const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
+  const code = bundledCode();
+  const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*"${name}["/]`).test(code);
+  // `level` loads `classic-level`, which is a dependency only to pin its version.
+  expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
+});
+
+it("contains the pages that its messages refer to", () => {
+  const pages = new Set(bundledCode().match(/\bdocs\/[\w/-]+\.md/g));
+  expect(pages.size).toBeGreaterThan(0);
+  expect([...pages].filter((page) => !packed.includes(page))).toEqual([]);
+});
+
+it("makes certificates, and speaks TLS", async () => {
   const dir = folder("tls");
   expect(await run(dir, "npx", "quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
   const tls = `import { connect, Node } from "quorate";
@@ -100,7 +141,7 @@ it.each([
   },
 );
 
-it("shows classes in stack traces by their names", async () => {
+it("shows classes and private methods in stack traces by their names", async () => {
   const dir = folder("names");
   const late = `import { connect } from "quorate";
     const client = await connect({ endpoints: "127.0.0.1:1" });
@@ -111,6 +152,7 @@ it("shows classes in stack traces by their names", async () => {
   expect(shown).toMatch(/^StoreError StoreError: /);
   expect(shown).toContain(" Client.");
   expect(shown).not.toMatch(/\b_\w/);
+  expect(bundledCode()).not.toMatch(/\bthis\.#\w\(/);
 });
 
 // Beside each other, because most of each is waiting for the registry; so each may take as long as all.

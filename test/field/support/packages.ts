@@ -40,6 +40,7 @@ export async function freshClone(to: string): Promise<void> {
 export function withPackages(dir: string, ...names: readonly string[]): void {
   mkdirSync(join(dir, "node_modules"), { recursive: true });
   for (const name of names) {
+    mkdirSync(dirname(join(dir, "node_modules", name)), { recursive: true });
     symlinkSync(name === "quorate" ? ROOT : join(ROOT, "node_modules", name), join(dir, "node_modules", name));
   }
 }
