@@ -8,7 +8,6 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import Table from "cli-table3";
 import { flags } from "../scripts/arguments.ts";
-import { Node } from "../src/node/node.ts";
 import { RUN_TS } from "../test/support/run-ts.ts";
 import { type Costs, exceeded, type Limits } from "./guard/judge.ts";
 import { allocated, timed } from "./guard/measure.ts";
@@ -18,9 +17,6 @@ import { shown } from "./support/statistics.ts";
 const LIMITS = new URL("./guard-limits.json", import.meta.url);
 /** Now and then a process compiles a path less well, so a path is too slow only if it is so in each of three. */
 const ATTEMPTS = 3;
-const VALUE = new Uint8Array(256).fill(7);
-/** Gets and puts under way at once in the paths that cross the whole member. */
-const UNDER_WAY = 100;
 
 /** What a measuring process measures, and Node's flags for it: bytes can be counted between two collections, so these are rare. */
 const MEASURES = {
@@ -81,18 +77,6 @@ function inProcess(measure: Measure): Record<string, number> {
 
 async function measured(measure: (call: () => unknown) => Promise<number>): Promise<Record<string, number>> {
   const found: Record<string, number> = {};
-  // A hundred at once, through the client of a member that keeps its data in memory.
-  await using node = await Node.open({});
-  const client = node.client();
-  const keys = Array.from({ length: UNDER_WAY }, (_, i) => `guard/${i}`);
-  const calls: Readonly<Record<string, (key: string) => Promise<unknown>>> = {
-    "member: put of 256 B": (key) => client.put(key, VALUE),
-    "member: serializable get": (key) => client.get(key, { serializable: true }),
-    "member: linearizable get": (key) => client.get(key),
-  };
-  for (const [name, call] of Object.entries(calls)) {
-    found[name] = (await measure(() => Promise.all(keys.map(call)))) / UNDER_WAY;
-  }
-  for (const { name, once } of hotPaths()) found[name] = await measure(once);
+  for await (const { name, once, operations = 1 } of hotPaths()) found[name] = (await measure(once)) / operations;
   return Object.fromEntries(Object.entries(found).map(([name, cost]) => [name, Number(cost.toPrecision(3))]));
 }

@@ -1,4 +1,4 @@
-/** The hot paths of a put and of a read, each alone and in one process: what `bench:guard` watches over. */
+/** The hot paths of a put and of a read, each alone and in one process: what `npm run bench` and `bench:guard` measure. */
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../src/base/ids.ts";
@@ -7,6 +7,7 @@ import type { Envelope } from "../src/machine/command.ts";
 import { decodeEnvelope, encodeEnvelope } from "../src/machine/entry-codec.ts";
 import { type Machine, MachineLoader } from "../src/machine/machine.ts";
 import type { StateStore } from "../src/machine/state-store.ts";
+import { Node } from "../src/node/node.ts";
 import { decodeRequest, decodeResponse, encodeRequest, encodeResponse } from "../src/protocol/codec.ts";
 import type { KeyValue } from "../src/protocol/key-value.ts";
 import type { PutRequest, RangeRequest, TxnRequest } from "../src/protocol/requests.ts";
@@ -15,13 +16,17 @@ import { decodeMessage, encodeMessage } from "../src/raft/codec.ts";
 import type { Append } from "../src/raft/message.ts";
 import { Raft } from "../src/raft/raft.ts";
 
-export interface HotPath {
+interface HotPath {
   readonly name: string;
-  readonly once: () => void;
+  readonly once: () => unknown;
+  /** How many operations `once` runs. Default: 1. */
+  readonly operations?: number;
 }
 
 const VALUE = new Uint8Array(256).fill(7);
 const KEYS = 10_000;
+/** Concurrent gets or puts in the paths that cross the whole member. */
+const IN_FLIGHT = 100;
 const keyOf = (i: number): Uint8Array => encodeUtf8(`bench/key/${i.toString().padStart(8, "0")}`);
 const putOf = (i: number): PutRequest => ({ kind: "put", key: keyOf(i), value: VALUE });
 const envelopeOf = (command: PutRequest): Envelope => ({
@@ -142,8 +147,26 @@ function group(): (batch: number) => void {
   };
 }
 
-/** Each with a state of its own, so that they may be run in any order and number. */
-export function hotPaths(): readonly HotPath[] {
+/** Yields each hot path. The member keeps its data in memory, and closes when the loop ends. */
+export async function* hotPaths(): AsyncGenerator<HotPath> {
+  await using node = await Node.open({});
+  const client = node.client();
+  const keys = Array.from({ length: IN_FLIGHT }, (_, i) => `guard/${i}`);
+  const concurrent = (name: string, call: (key: string) => Promise<unknown>): HotPath => ({
+    name,
+    once: () => Promise.all(keys.map(call)),
+    operations: IN_FLIGHT,
+  });
+  const put = concurrent("member: put of 256 B", (key) => client.put(key, VALUE));
+  // The gets must find their keys, also if the puts are not measured.
+  await put.once();
+  yield put;
+  yield concurrent("member: serializable get", (key) => client.get(key, { serializable: true }));
+  yield concurrent("member: linearizable get", (key) => client.get(key));
+  yield* partPaths();
+}
+
+function partPaths(): readonly HotPath[] {
   const request = putOf(1);
   const requestBytes = encodeRequest(request).slice();
   const get: RangeRequest = { kind: "range", key: keyOf(1) };

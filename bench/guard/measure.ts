@@ -1,16 +1,18 @@
 /** What a call allocates and how long it takes, in figures that are the same beside any load. */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
+import { Bench, type BenchOptions, type Statistics } from "tinybench";
 
 const CALLS = 9;
-const WARM_UP_CALLS = 200;
-/** Of processor time, until optimized code runs. */
+/** CPU time, until optimized code runs. */
 const WARM_UP_MS = 100;
+const WARM_UP_BATCH = 10;
 const BATCH_MS = 1;
-/** So many batches without a faster one end a measurement. */
-const ROUNDS = 25;
-/** More than so many times as many rounds is not worth the wait. */
-const PATIENCE = 10;
+/** The guard times this many batches of a call, then as many of the reference, and so on. */
+const ROUND = { iterations: 4, time: 0 };
+/** A measurement ends after this many rounds without a faster batch. */
+const ROUNDS = 8;
+const ROUNDS_MAX = 64;
 
 setFlagsFromString("--expose-gc");
 const gc = runInNewContext("gc") as () => void;
@@ -50,8 +52,9 @@ export async function timed(call: () => unknown): Promise<number> {
   const own = await batchOf(call);
   referenceBatch ??= await batchOf(reference);
   let [least, leastOther] = [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY];
-  for (let round = 0, without = 0; without < ROUNDS && round < ROUNDS * PATIENCE; round++, without++) {
-    const [time, timeOther] = [await own(), await referenceBatch()];
+  for (let round = 0, without = 0; without < ROUNDS && round < ROUNDS_MAX; round++, without++) {
+    const time = (await latencyOf(own, ROUND)).min / own.calls;
+    const timeOther = (await latencyOf(referenceBatch, ROUND)).min / referenceBatch.calls;
     // A little lower is no news.
     if (time < least * 0.98 || timeOther < leastOther * 0.98) without = 0;
     least = Math.min(least, time);
@@ -60,23 +63,40 @@ export async function timed(call: () => unknown): Promise<number> {
   return least / leastOther;
 }
 
-let referenceBatch: (() => Promise<number>) | undefined;
+let referenceBatch: Batch | undefined;
 
-/** Milliseconds of one call, by a batch that takes about a millisecond. */
-async function batchOf(call: () => unknown): Promise<() => Promise<number>> {
-  const batch = async (count: number): Promise<number> => {
-    const begun = performance.now();
-    for (let i = 0; i < count; i++) {
-      const answer = call();
-      if (answer instanceof Promise) await answer;
+/** One sample for tinybench. Many hot paths take about as long as reading the clock, so a sample has many calls. */
+interface Batch {
+  readonly call: () => unknown;
+  readonly calls: number;
+}
+
+/** Warms a call up, and returns a batch that takes about a millisecond. */
+export async function batchOf(call: () => unknown): Promise<Batch> {
+  const { user } = process.cpuUsage();
+  let fastestMs = Number.POSITIVE_INFINITY;
+  // tinybench's own warm-up goes by the clock, so it would end too early on a loaded machine.
+  while (process.cpuUsage().user - user < WARM_UP_MS * 1_000) {
+    const { min } = await latencyOf({ call, calls: WARM_UP_BATCH }, { iterations: 20, time: 20 });
+    fastestMs = Math.min(fastestMs, min / WARM_UP_BATCH);
+  }
+  return { call, calls: Math.ceil(BATCH_MS / fastestMs) };
+}
+
+/** Runs a batch for at least `iterations` times and `time` milliseconds. The statistics are in milliseconds per batch. */
+export async function latencyOf(
+  { call, calls }: Batch,
+  options: Pick<BenchOptions, "iterations" | "time">,
+): Promise<Statistics> {
+  const bench = new Bench({ ...options, warmup: false, throws: true }).add("batch", async () => {
+    for (let i = 0; i < calls; i++) {
+      const response = call();
+      if (response instanceof Promise) await response;
     }
-    return (performance.now() - begun) / count;
-  };
-  await batch(WARM_UP_CALLS);
-  for (const { user } = process.cpuUsage(); process.cpuUsage().user - user < WARM_UP_MS * 1_000; ) await batch(10);
-  let count = 1;
-  while ((await batch(count)) * count < BATCH_MS) count *= 2;
-  return () => batch(count);
+  });
+  const { result } = (await bench.run())[0]!;
+  if (result.state !== "completed") throw new Error(`the benchmark is ${result.state}`);
+  return result.latency;
 }
 
 const words = Array.from({ length: 1_000 }, (_, i) => `reference/${(i * 7_919) % 1_000}`);
