@@ -17,7 +17,6 @@ import { ReadScheduler } from "../../src/server/services/read-scheduler.ts";
 import { AddressQueue } from "../../src/transport/address-queue.ts";
 import { FROM_CLIENT, FrameWriter } from "../../src/transport/client-wire.ts";
 import { MemoryBudget } from "../../src/transport/memory-budget.ts";
-import { HandshakeReads } from "../../src/transport/node/handshake-reads.ts";
 import { ReadThrottle } from "../../src/transport/node/read-throttle.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../support/certificates.ts";
@@ -262,23 +261,7 @@ test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
   await expect.poll(() => budget.bytes, { timeout: 30_000 }).toBe(0);
 });
 
-test("32 TLS handshakes are read at a time, and the others get their turn", async () => {
-  const reads = new HandshakeReads(new NodeClock());
-  const resumed = deferred<void>();
-  const paused = new Set<number>();
-  const sockets = Array.from({ length: 33 }, (_, i) => ({
-    destroyed: false,
-    _handle: { readStop: () => paused.add(i), readStart: () => paused.delete(i) && resumed.resolve() },
-  }));
-  for (const socket of sockets) reads.add(socket);
-  expect([...paused]).toEqual([0]);
-  await resumed.promise;
-  expect([...paused]).toEqual([1]);
-  for (const socket of sockets) reads.delete(socket);
-  expect(paused.size).toBe(0);
-});
-
-test("TLS clients connect while more than 32 handshakes are in progress", async () => {
+test("TLS clients connect while many handshakes are in progress", async () => {
   const folder = await CertificateFolder.make();
   onTestFinished(() => folder.remove());
   const listener = await secureNetwork(folder.member).listen({

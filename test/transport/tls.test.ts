@@ -1,4 +1,5 @@
 /** TLS with real sockets: what passes, what is refused and how, and certificates that are exchanged meanwhile. */
+import { once } from "node:events";
 import fs, { copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
 import { request } from "node:https";
@@ -8,7 +9,9 @@ import { type TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import { sendAnswer, textAnswer } from "../../src/transport/exchange.ts";
+import { MemoryBudget } from "../../src/transport/memory-budget.ts";
 import type { Connection, Listener, ListenOptions } from "../../src/transport/network.ts";
+import { CiphertextStream } from "../../src/transport/node/ciphertext.ts";
 import { CertificateFiles, type TlsFiles } from "../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { networkSuite } from "../conformance/network.ts";
@@ -259,6 +262,51 @@ describe("handshakes that do not end", () => {
     // A client under TLS cannot read why.
     const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
+  });
+});
+
+describe("the work of decrypting", () => {
+  /** Sends a frame to the first connection of the listener. Returns the largest piece that TLS got of it. */
+  async function largestPiece(from: Connection, { connections }: Served): Promise<number> {
+    const pushed = vi.spyOn(CiphertextStream.prototype, "push");
+    const frame = Uint8Array.from({ length: 200_000 }, (_, i) => i % 251);
+    const arrived = await new Promise<Uint8Array>((resolve) => {
+      connections[0]!.onFrame = resolve;
+      from.send(frame);
+    });
+    const sizes = pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0);
+    pushed.mockRestore();
+    expect(Buffer.compare(arrived, frame)).toBe(0);
+    return Math.max(...sizes);
+  }
+
+  test("TLS gets small pieces on the peer port, until the other side is trusted", async () => {
+    const served = await serve(certs.member, { isForPeers: true });
+    const connection = await secureNetwork(certs.member).dial(served.listener.url, LIMITS);
+    expect(served.connections[0]!.remote).toMatch(/^127\.0\.0\.1:[1-9]/);
+    expect(await largestPiece(connection, served)).toBe(2_048);
+    served.connections[0]!.trust?.();
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+  });
+
+  test("TLS gets small pieces from when authentication is enabled, until the login", async () => {
+    let isAuthEnabled = false;
+    const served = await serve(certs.member, { budget: new MemoryBudget(1 << 30, () => isAuthEnabled) });
+    const connection = await secureNetwork(certs.client).dial(served.listener.url, LIMITS);
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+    isAuthEnabled = true;
+    await expect.poll(() => largestPiece(connection, served), { timeout: 30_000 }).toBe(2_048);
+    served.connections[0]!.account!.authenticate();
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+  });
+
+  test("a renegotiation is rejected", async () => {
+    const { port } = await serve(certs.member);
+    const socket = tlsConnect({ port, host: "127.0.0.1", maxVersion: "TLSv1.2", ...context(certs.client).pem });
+    onTestFinished(() => void socket.destroy());
+    await once(socket, "secureConnect");
+    const result = await new Promise((resolve) => socket.on("error", resolve).resume().renegotiate({}, resolve));
+    expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
   });
 });
 

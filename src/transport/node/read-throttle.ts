@@ -7,9 +7,9 @@ import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
 
 const PIECE_BYTES = 2_048;
-/** After this many milliseconds of work, the throttle rests for `REST_FACTOR` times as long as it has worked. */
+/** After this many milliseconds of work, the throttle rests, so that its work stays within its share of the time. */
 const SLICE_MS = 2;
-const REST_FACTOR = 3;
+const TIME_SHARE = 0.25;
 /** Until a socket has sent this much, it does not queue behind floods. That is enough for a login or a health check. */
 const SHORT_BYTES = 4_096;
 
@@ -18,10 +18,16 @@ type Source = Pick<Duplex, "on" | "off" | "read" | "readableLength" | "destroy" 
   readonly _paused?: boolean;
 };
 
+/** While it is full, its socket is not read. The socket must emit "readable" afterwards. */
+interface Consumer {
+  readonly isFull: boolean;
+}
+
 interface Throttled {
   readonly socket: Source;
   readonly address: string;
   readonly onReadable: () => void;
+  readonly consumer: Consumer | undefined;
   readBytes: number;
 }
 
@@ -35,6 +41,7 @@ interface Queues {
 export class ReadThrottle {
   readonly #clock: Clock;
   readonly #isExempt: (socket: Source) => boolean;
+  readonly #restFactor: number;
   readonly #sockets = new Map<Source, Throttled>();
   /** By address, in the order of their turns. */
   readonly #queues = new Map<string, Queues>();
@@ -43,15 +50,22 @@ export class ReadThrottle {
   #rest: Timer | undefined;
 
   /** A socket for which `isExempt` has become true is read at full speed again. */
-  constructor(clock: Clock, isExempt: (socket: object) => boolean) {
+  constructor(clock: Clock, isExempt: (socket: object) => boolean, timeShare: number = TIME_SHARE) {
+    this.#restFactor = 1 / timeShare - 1;
     this.#clock = clock;
     this.#isExempt = isExempt;
   }
 
   /** While a stream has a listener for "readable", it emits "data" only when somebody calls `read`. */
-  add(socket: Source, address: string): void {
+  add(socket: Source, address: string, consumer?: Consumer): void {
     if (this.#sockets.has(socket)) return;
-    const throttled: Throttled = { socket, address, onReadable: () => this.#enqueue(throttled), readBytes: 0 };
+    const throttled: Throttled = {
+      socket,
+      address,
+      consumer,
+      onReadable: () => this.#enqueue(throttled),
+      readBytes: 0,
+    };
     this.#sockets.set(socket, throttled);
     socket.on("readable", throttled.onReadable);
     this.#enqueue(throttled);
@@ -93,7 +107,7 @@ export class ReadThrottle {
       this.#workedMs = this.#clock.now() - begunAt;
     }
     // A pause of the whole process must not look like work.
-    this.#rest = this.#clock.after(REST_FACTOR * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
+    this.#rest = this.#clock.after(this.#restFactor * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
     this.#workedMs = 0;
   };
 
@@ -115,7 +129,7 @@ export class ReadThrottle {
   #read(throttled: Throttled): void {
     const { socket } = throttled;
     if (socket._paused === true && socket.readableLength > 0) socket.destroy();
-    if (socket.destroyed) return;
+    if (socket.destroyed || throttled.consumer?.isFull === true) return;
     const bytes = Math.min(socket.readableLength, PIECE_BYTES);
     throttled.readBytes += bytes;
     // Only a read without a size notices the end of the stream.

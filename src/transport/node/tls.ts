@@ -3,7 +3,7 @@
  * are read again when their files change.
  */
 
-import { X509Certificate } from "node:crypto";
+import { constants, X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
 import { isIP, type Socket } from "node:net";
 import {
@@ -13,13 +13,14 @@ import {
   createServer,
   type SecureContext,
   type Server,
-  type TLSSocket,
+  TLSSocket,
 } from "node:tls";
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { patience, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
+import type { CiphertextStream } from "./ciphertext.ts";
 import { lookup } from "./lookup.ts";
 
 const clock = new NodeClock();
@@ -31,6 +32,8 @@ const PEM_START = /-----BEGIN CERTIFICATE-----/g;
 /** The extended key usage "server authentication". The certificates of members have it, and those of clients do not. */
 const SERVES = "1.3.6.1.5.5.7.3.1";
 const PROTOCOLS = ["h2", "http/1.1"];
+/** A renegotiation is a handshake that the limits for handshakes would not see. */
+const NO_RENEGOTIATION = { secureOptions: constants.SSL_OP_NO_RENEGOTIATION };
 
 /** Paths of PEM files. */
 export interface TlsFiles {
@@ -161,6 +164,7 @@ export class TlsAcceptor {
     this.#used = credentials.current;
     this.#server = createServer({
       ...this.#used.pem,
+      ...NO_RENEGOTIATION,
       ALPNProtocols: PROTOCOLS.filter((protocol) => http2 || protocol !== "h2"),
       requestCert: asksCertificates,
       // `#refusalOf` checks the certificate instead, so that the other side gets a reason.
@@ -177,13 +181,13 @@ export class TlsAcceptor {
 
   /**
    * `opened` gets the encrypted socket, and a reason if the socket must be refused. If the handshake failed, it gets
-   * only the reason.
+   * only the reason. Without `stream`, TLS reads `plain` itself.
    */
-  open(plain: Socket, opened: OnOpened): void {
+  open(plain: Socket, stream: CiphertextStream | undefined, opened: OnOpened): void {
     const loaded = this.#credentials.current;
     if (loaded !== this.#used) {
       this.#used = loaded;
-      this.#server.setSecureContext(loaded.pem);
+      this.#server.setSecureContext({ ...loaded.pem, ...NO_RENEGOTIATION });
     }
     const addresses = addressesOf(plain);
     if (addresses === undefined) {
@@ -208,8 +212,21 @@ export class TlsAcceptor {
       opened(undefined, "the other side ended the TLS handshake: it may not trust this certificate");
     });
     // Close the socket as soon as the client hangs up.
-    plain.allowHalfOpen = false;
-    this.#server.emit("connection", plain);
+    if (stream === undefined) {
+      plain.allowHalfOpen = false;
+      this.#server.emit("connection", plain);
+      return;
+    }
+    plain.once("end", () => {
+      if (this.#waiting.get(addresses) === handshake) plain.destroy();
+    });
+    // Node.js does not tell the stream of a TLS socket. But it reports the socket to the object that got the stream.
+    const server: Server = Object.create(this.#server);
+    server.emit = (event: string, ...values: unknown[]): boolean => {
+      for (const value of values) if (value instanceof TLSSocket) stream.lendTo(value);
+      return Reflect.apply(this.#server.emit, server, [event, ...values]);
+    };
+    server.emit("connection", stream);
   }
 
   #take(socket: Socket): OnOpened | undefined {

@@ -38,7 +38,7 @@ import {
 } from "../network.ts";
 import { RefusalLog } from "../refusals.ts";
 import { certificateNameOf } from "./certificate-name.ts";
-import { HandshakeReads } from "./handshake-reads.ts";
+import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
@@ -59,6 +59,8 @@ const UNAUTHENTICATED_MAX = 1_024;
 const PIPELINED_MAX = 128;
 /** TLS handshakes that begin in one turn of the event loop. Each takes about a millisecond. */
 const HANDSHAKES_PER_TURN = 4;
+/** The share of the time for TLS with unauthenticated callers. It is large, because all clients connect after a restart. */
+const TLS_TIME_SHARE = 0.5;
 /** The most WebSocket pings of an unauthenticated connection in a second. Each pong costs a system call. */
 const PINGS_MAX = 16;
 /** The memory of a received chunk that waits in the library, besides its own bytes. */
@@ -378,7 +380,19 @@ class WebSocketListener implements Listener {
   /** Sockets that wait for their TLS handshake. */
   readonly #handshakes = new Set<Socket>();
   #begunHandshakes = 0;
-  readonly #handshakeReads = new HandshakeReads(clock);
+  /** The stream below each TLS socket. */
+  readonly #ciphertexts = new WeakMap<object, CiphertextStream>();
+  /** The TLS socket above each plain one, once the handshake is over. */
+  readonly #secured = new WeakMap<object, Socket>();
+  /** Reads the plain sockets below TLS. A socket that was refused never speaks, so it stays throttled. */
+  readonly #tlsThrottle = new ReadThrottle(
+    clock,
+    (plain) => {
+      const socket = this.#secured.get(plain);
+      return socket !== undefined && this.#speaking.has(socket) && this.#isExempt(socket);
+    },
+    TLS_TIME_SHARE,
+  );
   /** Sockets without `trust()` and without a request under way, oldest first. The value is the time since when. */
   readonly #strangers = new Map<Duplex, number>();
   /** The same sockets, if there is a `maxStrangers`. */
@@ -481,6 +495,7 @@ class WebSocketListener implements Listener {
         this.#beat?.cancel();
         this.#throttle.close();
         this.#refusedThrottle.close();
+        this.#tlsThrottle.close();
         late.cancel();
         resolve();
       });
@@ -532,6 +547,8 @@ class WebSocketListener implements Listener {
       const remote = remoteOf(socket);
       this.#unauthenticated.add(socket, remote);
       this.#throttle.add(socket, hostOf(remote));
+      const stream = this.#ciphertexts.get(socket);
+      if (stream?.destroyed === false) this.#tlsThrottle.add(stream.plain, hostOf(remote), stream);
     }
   }
 
@@ -576,7 +593,6 @@ class WebSocketListener implements Listener {
     this.#unauthenticated.delete(socket);
     this.#speaking.delete(socket as Socket);
     this.#handshakes.delete(socket as Socket);
-    this.#handshakeReads.delete(socket);
     this.#throttle.delete(socket);
     this.#refusedThrottle.delete(socket);
     this.#accounts.get(socket)?.close();
@@ -628,9 +644,15 @@ class WebSocketListener implements Listener {
   /** Continues with the encrypted socket in place of the plain one. */
   #secure(acceptor: TlsAcceptor, plain: Socket): void {
     const remote = remoteOf(plain);
-    this.#handshakeReads.add(plain);
-    acceptor.open(plain, (socket, refusal) => {
+    const stream = HAS_CIPHERTEXT_STREAMS ? new CiphertextStream(plain) : undefined;
+    if (stream !== undefined) {
+      this.#tlsThrottle.add(plain, hostOf(remote), stream);
+      plain.once("close", () => this.#tlsThrottle.delete(plain));
+    }
+    acceptor.open(plain, stream, (socket, refusal) => {
       if (socket !== undefined) {
+        this.#secured.set(plain, socket);
+        if (stream !== undefined) this.#ciphertexts.set(socket, stream);
         const isSurplus = this.#surplus.has(plain);
         this.#forget(plain);
         if (this.#closed !== undefined) {

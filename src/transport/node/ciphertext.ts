@@ -1,0 +1,69 @@
+/**
+ * Stands between a TCP socket and TLS, so that a `ReadThrottle` can limit what is decrypted. Otherwise Node.js reads the
+ * socket itself, and decrypts all that has arrived on all sockets in one turn of the event loop
+ * (docs/decisions/0040-tls-reads-through-a-stream.md).
+ */
+import type { Socket } from "node:net";
+import { Duplex } from "node:stream";
+
+/** Bun and Deno have their own TLS, which gets the socket itself. */
+export const HAS_CIPHERTEXT_STREAMS: boolean = !("bun" in process.versions || "deno" in process.versions);
+
+export class CiphertextStream extends Duplex {
+  readonly plain: Socket;
+  /** TLS takes no more for now. A throttle must not read `plain` until that emits "readable" again. */
+  isFull = false;
+
+  constructor(plain: Socket) {
+    super({ readableHighWaterMark: 1 });
+    this.plain = plain;
+    plain.on("data", (chunk: Buffer) => {
+      if (this.push(chunk)) return;
+      this.isFull = true;
+      plain.pause();
+    });
+    plain.on("end", () => this.push(null));
+    plain.on("close", () => this.destroy());
+  }
+
+  /** A TLS socket over a stream has no addresses and no TCP options. This gives it those of `plain`. */
+  lendTo(secure: Socket): void {
+    const { plain } = this;
+    Object.defineProperties(secure, {
+      remoteAddress: { get: () => plain.remoteAddress, configurable: true },
+      remotePort: { get: () => plain.remotePort, configurable: true },
+      localAddress: { get: () => plain.localAddress, configurable: true },
+    });
+    secure.setKeepAlive = (isEnabled?: boolean, delayMs?: number): Socket => {
+      plain.setKeepAlive(isEnabled, delayMs);
+      return secure;
+    };
+  }
+
+  override _read(): void {
+    if (!this.isFull) return;
+    this.isFull = false;
+    this.plain.resume().emit("readable");
+  }
+
+  /** A failed write closes `plain`, and so this stream. */
+  override _write(chunk: Buffer, _: BufferEncoding, done: () => void): void {
+    this.plain.write(chunk, () => done());
+  }
+
+  override _writev(chunks: { chunk: Buffer }[], done: () => void): void {
+    this.plain.cork();
+    for (const [i, { chunk }] of chunks.entries())
+      this.plain.write(chunk, i === chunks.length - 1 ? () => done() : undefined);
+    this.plain.uncork();
+  }
+
+  override _final(done: () => void): void {
+    this.plain.end(() => done());
+  }
+
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    this.plain.destroy();
+    done(error);
+  }
+}
