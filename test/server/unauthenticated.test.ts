@@ -234,6 +234,14 @@ test.for([
   await expect.poll(() => pipelined.destroyed, { timeout: 5_000 }).toBe(true);
 });
 
+test("an upgrade behind a request without a response closes the connection", async () => {
+  const socket = await httpSocket(() => {});
+  const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
+  socket.resume().write(`${GET}\r\n${GET}Connection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n`);
+  await expect.poll(() => socket.destroyed, { timeout: 5_000 }).toBe(true);
+  expect(socket.bytesRead).toBe(0);
+});
+
 test("the trailers of a request are dropped while its response waits", async () => {
   const emit = vi.spyOn(IncomingMessage.prototype, "emit");
   onTestFinished(() => emit.mockRestore());

@@ -711,6 +711,11 @@ class WebSocketListener implements Listener {
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     // A connection may offer an upgrade with each request, and must not collect a listener for each.
     socket.off("error", ignore).on("error", ignore);
+    // Node.js has given up the socket, but would still write the earlier responses to it. They must not meet a new owner.
+    if (this.#answering.has(socket)) {
+      socket.destroy();
+      return;
+    }
     if (!asksForWebSocket(request)) {
       this.#answerPlainly(request, socket, head);
       return;
