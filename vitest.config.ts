@@ -6,28 +6,32 @@ import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config
  * Files with a process of their own: they change or measure their whole process, or take longest. The others share a few processes, because a
  * new one costs more than most of them do. They leave nothing behind there: no mock, no variable of the environment.
  */
-const ALONE = ["test/{architecture,docs}.test.ts", "test/cli/cluster.test.ts", "test/node/node.test.ts"];
+const ALONE = [
+  "test/repo/{architecture,docs}.test.ts",
+  "test/e2e/cli/cluster.test.ts",
+  "test/integration/node.test.ts",
+];
 
 /** `npm test` leaves out what takes long. `npm run test:all` runs it too, and prints how long each file took. */
 const LONG = [
-  "test/{deploy,field,packed,ways}/**/*.test.ts",
-  "test/cli/{arguments,holding,mirror,snapshot,watch}.test.ts",
-  "test/frozen/upgrade.test.ts",
-  "test/node/{advice,catch-up,damage,durability,tls}.test.ts",
-  "test/replica/restore.test.ts",
-  "test/sim/{careless-programs,leases,membership,once}.test.ts",
-  "test/storage/{crash,damage,torn-writes}.test.ts",
-  "test/web/*.test.ts",
+  "test/{e2e/deploy,e2e/package,regression,compat/client-backends}/*.test.ts",
+  "test/e2e/cli/{arguments,holding,mirror,snapshot,watch}.test.ts",
+  "test/e2e/upgrade/upgrade.test.ts",
+  "test/integration/{advice,catch-up,damage,durability,tls}.test.ts",
+  "test/unit/replica/restore.test.ts",
+  "test/robustness/simulation/{careless-programs,leases,membership,once}.test.ts",
+  "test/unit/storage/{crash,damage,torn-writes}.test.ts",
+  "test/e2e/browser/*.test.ts",
 ];
 const LONG_ALONE = [
-  "test/{docs-code,examples,recipes}.test.ts",
-  "test/clients/*.test.ts",
-  "test/etcd/{differential,users}.test.ts",
-  "test/field/{fake-timers,restart,same-on-all-members}.test.ts",
-  "test/node/careless-callers.test.ts",
-  "test/sim/seeds.test.ts",
-  "test/small-scope/long.test.ts",
-  "test/{fault-runs/jepsen,testing/linearizability-search}.test.ts",
+  "test/{repo/docs-code,repo/contributing,e2e/examples}.test.ts",
+  "test/compat/etcd-clients/*.test.ts",
+  "test/compat/differential/{differential,users}.test.ts",
+  "test/regression/{fake-timers,restart,same-on-all-members}.test.ts",
+  "test/integration/careless-callers.test.ts",
+  "test/robustness/simulation/seeds.test.ts",
+  "test/mutation/model-check.test.ts",
+  "test/{robustness/jepsen/jepsen,unit/testing/linearizability-search}.test.ts",
 ];
 
 const project = (
@@ -40,7 +44,7 @@ const project = (
 // vitest begins with the project whose name sorts first: files with a process of their own take longest.
 const short = [
   project("short, alone", true, ALONE),
-  project("short, shared", false, ["test/**/*.test.ts"], [...ALONE, ...LONG, ...LONG_ALONE]),
+  project("short, shared", false, ["{test,bench}/**/*.test.ts"], [...ALONE, ...LONG, ...LONG_ALONE]),
 ];
 const long = [project("long, alone", true, LONG_ALONE), project("long, shared", false, LONG, LONG_ALONE)];
 
@@ -48,9 +52,9 @@ const long = [project("long, alone", true, LONG_ALONE), project("long, shared", 
 const isAfterEdit = process.argv.some((word) => word.startsWith("--changed"));
 function afterEdit(): TestProjectInlineConfiguration[] {
   const status = execFileSync("git", ["status", "--porcelain", "--untracked-files=all"], { encoding: "utf8" });
-  const folders = [...status.matchAll(/^.. (?:.* -> )?(?:src|test)\/([^/\n]+)\//gm)].map(([, folder]) => folder);
+  const folders = [...status.matchAll(/^.. (?:.* -> )?(?:src|test\/unit)\/([^/\n]+)\//gm)].map(([, folder]) => folder);
   if (folders.length === 0) return short;
-  const include = [...new Set(folders)].map((folder) => `test/${folder}/**/*.test.ts`);
+  const include = [...new Set(folders)].map((folder) => `test/unit/${folder}/**/*.test.ts`);
   return [project("changed", false, include, [...ALONE, ...LONG, ...LONG_ALONE])];
 }
 

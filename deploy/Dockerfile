@@ -9,7 +9,7 @@ RUN npm run build && npm prune --omit=dev --ignore-scripts && rm dist/cli/run.js
 
 FROM node:22-bookworm-slim
 ENV NODE_ENV=production
-# Saves 30 to 40 MB (docs/benchmarks.md).
+# Saves 30 to 40 MB (docs/reference/benchmarks.md).
 ENV MALLOC_ARENA_MAX=2
 WORKDIR /quorate
 COPY --from=build /quorate/package.json ./

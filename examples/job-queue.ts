@@ -1,4 +1,4 @@
-/** A small job queue on quorate, and its author's test: whatever fails, each job is done once (docs/testing.md). */
+/** A small job queue on quorate, and its author's test: whatever fails, each job is done once (docs/guide/testing.md). */
 import { type Client, compare, op } from "quorate";
 import { FAULT_KINDS, Nemesis, SimulatedCluster } from "quorate/testing";
 

@@ -1,11 +1,11 @@
 /**
- * `npm run docs:api`: writes docs/api out of the doc comments of what `src/index.ts` and `src/testing/index.ts` export. A part of these
- * files (`// --- Keys: docs/keys.md ---`) is a page. test/docs.test.ts says when the pages are out of date.
+ * `npm run docs:api`: writes docs/reference/api out of the doc comments of what `src/index.ts` and `src/testing/index.ts` export. A part of these
+ * files (`// --- Keys: docs/guide/keys.md ---`) is a page. test/repo/docs.test.ts says when the pages are out of date.
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import type { ESTree } from "vite";
-import { FIGURES } from "../src/figures/server/figures.ts";
-import { MetricsSink } from "../src/figures/server/metrics.ts";
+import { MetricsSink } from "../src/server/metrics/histograms.ts";
+import { FIGURES } from "../src/server/metrics/registry.ts";
 import {
   type Declaration,
   docOf,
@@ -20,7 +20,7 @@ import {
   typeText,
 } from "./declarations.ts";
 
-const FOLDER = "docs/api";
+const FOLDER = "docs/reference/api";
 const ENTRIES = [
   { file: "src/index.ts", module: "quorate", prefix: "" },
   { file: "src/testing/index.ts", module: "quorate/testing", prefix: "testing-" },
@@ -212,7 +212,7 @@ function inReadingOrder({ exports }: Page, calls: readonly Section[]): Section[]
   return ordered;
 }
 
-/** The files of docs/api by their names. */
+/** The files of docs/reference/api by their names. */
 export function apiPages(): ReadonlyMap<string, string> {
   const pages = ENTRIES.flatMap(pagesOf);
   const client: Export = { ...find("src/index.ts", "Client")!, name: "Client", isType: true };
@@ -246,7 +246,7 @@ export function apiPages(): ReadonlyMap<string, string> {
     const linked = (text: string, own: string | undefined): string =>
       text
         // Comments name pages as seen from the root.
-        .replace(/\bdocs\/([\w/-]+\.md)/g, "[$1](../$1)")
+        .replace(/\bdocs\/([\w/-]+\.md)/g, "[$1](../../$1)")
         .replace(/(?<!\[)`(\w+)`/g, (word, name) =>
           name !== own && isLinked(name, places) ? link(page.path, name) : word,
         );
@@ -272,7 +272,7 @@ export function apiPages(): ReadonlyMap<string, string> {
       return parts.filter((part) => part !== "").join("\n\n");
     });
     const { path, title, guide, module } = page;
-    const intro = `Here you can look up calls and types of \`import { ... } from "${module}"\`. The guide: [${guide.replace(".md", "")}](../${guide}). [All pages](README.md).`;
+    const intro = `Here you can look up calls and types of \`import { ... } from "${module}"\`. The guide: [${guide.replace(".md", "")}](../../${guide}). [All pages](README.md).`;
     files.set(path, `# ${title}\n\n${intro}\n\n${blocks.join("\n\n")}\n`);
   }
 
@@ -297,7 +297,7 @@ function metricsPage(): string {
   });
   const rows = [...figures, ...times].map(([type, name, help]) => `| \`${name}\` | ${type} | ${help} |`).toSorted();
   const about =
-    "Here you can look up what Prometheus finds at `/metrics` of each member. Names are etcd's where etcd has the figure. [Production](../production.md) has alerts and a dashboard. The page also has the figures of Node.js that `prom-client` collects.";
+    "Here you can look up what Prometheus finds at `/metrics` of each member. Names are etcd's where etcd has the figure. [Production](../../operations/deployment.md) has alerts and a dashboard. The page also has the figures of Node.js that `prom-client` collects.";
   return `# Metrics\n\n${about}\n\n${["| name | type | what it is |", "| --- | --- | --- |", ...rows].join("\n")}\n`;
 }
 

@@ -38,12 +38,12 @@ const require = createRequire(import.meta.url);
 
 /** The package is built from these. */
 const SOURCES = ["src", "scripts/build.mjs", "package.json", "tsconfig.json", "tsconfig.build.json"];
-/** npm installs the `dependencies`, so they stay outside. Every other library is bundled, and is a devDependency (docs/decisions/0015). */
+/** npm installs the `dependencies`, so they stay outside. Every other library is bundled, and is a devDependency (docs/internals/decisions/0015). */
 const PACKAGES = Object.keys(require("../package.json").dependencies);
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
-  "@noble/hashes/sha2.js": "./src/web/no-snapshots.ts",
+  "@noble/hashes/sha2.js": "./src/browser/no-snapshots.ts",
 };
 /** Browsers read the page's script in parts that have about this many characters. */
 const PART_SIZE = 40_000;
@@ -255,13 +255,13 @@ function bundle() {
 
   const browser = buildSync({
     ...{ absWorkingDir: root, bundle: true, platform: "browser", format: "esm", target: "es2022", logLevel: "error" },
-    ...{ entryPoints: ["src/web.ts"], write: false, minify: true, metafile: true },
+    ...{ entryPoints: ["src/browser.ts"], write: false, minify: true, metafile: true },
     alias: FOR_BROWSERS,
   });
   const [client] = browser.outputFiles;
   const [, nameOfError] = /(\w+)=class \w+ extends Error\{name="StoreError"/.exec(client.text);
   writeFileSync(join(fresh, "client.mjs"), withoutLine(client.text, nameOfError));
-  writeFileSync(join(fresh, "client.d.mts"), 'export * from "./types/web.js";\n');
+  writeFileSync(join(fresh, "client.d.mts"), 'export * from "./types/browser.js";\n');
 
   const inputs = [node, browser, page()].flatMap(({ metafile }) => Object.keys(metafile.inputs));
   writeLicences(inputs);
@@ -280,12 +280,12 @@ function bundle() {
  */
 function page() {
   const { buildSync, transformSync } = require("esbuild");
-  const source = (name) => readFileSync(join(root, "src/page/ui", name), "utf8");
+  const source = (name) => readFileSync(join(root, "src/ui", name), "utf8");
   const small = (text, loader) =>
     transformSync(text, { loader, minifyWhitespace: true, minifySyntax: true }).code.trim();
   const built = buildSync({
     ...{ absWorkingDir: root, bundle: true, platform: "browser", format: "esm", target: "es2022", logLevel: "error" },
-    ...{ entryPoints: ["src/page/ui/main.tsx"], write: false, jsx: "automatic", jsxImportSource: "preact" },
+    ...{ entryPoints: ["src/ui/main.tsx"], write: false, jsx: "automatic", jsxImportSource: "preact" },
     ...{ minifyIdentifiers: true, minifySyntax: true, legalComments: "none", alias: FOR_BROWSERS, metafile: true },
   });
   const [bundled] = built.outputFiles;
@@ -300,8 +300,8 @@ function page() {
   const [first, ...later] = [small(source("start.ts"), "ts"), ...scripts].map((text) =>
     text.replaceAll("</script", "<\\/script"),
   );
-  const style = small(source("page.css"), "css");
-  const html = source("page.html")
+  const style = small(source("style.css"), "css");
+  const html = source("index.html")
     .replace("<style>", () => `<style>${style}`)
     .replace("<script>", () => `<script>${first}`)
     .replace("</body>", () => `${later.map((text) => `<script type="later">${text}</script>`).join("")}</body>`);

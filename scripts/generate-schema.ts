@@ -1,4 +1,4 @@
-/** Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/cli/config.test.ts holds them equal. */
+/** Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/e2e/cli/config.test.ts holds them equal. */
 import { writeFileSync } from "node:fs";
 import { toJsonSchema } from "@valibot/to-json-schema";
 import { ClusterConfigSchema } from "../src/cli/config.ts";

@@ -1,4 +1,4 @@
-/** `npm run docs:page`: takes the pictures in docs/page from the member's web page, with a cluster of three and invented data. */
+/** `npm run docs:page`: takes the pictures in docs/operations/web-ui from the member's web page, with a cluster of three and invented data. */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
@@ -6,7 +6,7 @@ import { chromium } from "playwright-core";
 import { connect, Election, Node, present, Session, takeLock } from "../src/index.ts";
 import { freeBlock } from "../src/platform/node/ports.ts";
 
-const FOLDER = "docs/page";
+const FOLDER = "docs/operations/web-ui";
 /** The page draws what the members remember: a sample every ten seconds. */
 const HISTORY_MS = Number(process.argv[2] ?? 60) * 1_000;
 

@@ -1,7 +1,7 @@
 /**
  * `npm test`: lint, types and the short suites. `npm run test:all`: also the long ones and the guard of the hot paths, and with `--rest` only
  * these, which CI runs after `npm test`. Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
- * so `npm test -- test/kv` narrows the suites.
+ * so `npm test -- test/unit/kv` narrows the suites.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -9,7 +9,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { cpus, tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
-import { RUN_TS } from "../test/support/run-ts.ts";
+import { RUN_TS } from "./run-ts-flags.ts";
 
 /** The part of vitest's JSON report that is counted. */
 interface Report {
@@ -117,10 +117,10 @@ if (!isRest) {
   // Stricter: every export of the library shows its type.
   check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
 }
-// Beside the suites: no load changes its figures (bench/guard/measure.ts). What it prints comes after theirs.
+// Beside the suites: no load changes its figures (bench/micro/measure.ts). What it prints comes after theirs.
 const guard =
   isAll || isRest
-    ? spawn(process.execPath, [...RUN_TS, "bench/guard.ts"], { cwd: root, stdio: ["ignore", "pipe", "inherit"] })
+    ? spawn(process.execPath, [...RUN_TS, "bench/micro/main.ts"], { cwd: root, stdio: ["ignore", "pipe", "inherit"] })
     : undefined;
 suites();
 if (guard !== undefined) {

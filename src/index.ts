@@ -1,12 +1,12 @@
 /// <reference types="node" preserve="true" />
 /**
- * quorate's public API. `npm run docs:api` makes a page of docs/api from each part. A part's heading names its guide.
+ * quorate's public API. `npm run docs:api` makes a page of docs/reference/api from each part. A part's heading names its guide.
  *
  * `preserve` keeps the first line in the declarations, because new compilers load Node's types only if a file or an
  * option names them.
  */
 
-// --- Opening and connecting: docs/embedding.md ---
+// --- Opening and connecting: docs/guide/embedding.md ---
 
 export type { Client } from "./client/client.ts";
 export type { ClientEvent } from "./client/events.ts";
@@ -18,7 +18,7 @@ export type { ClientTls, MemberTls } from "./node/tls.ts";
 export type { Logger } from "./platform/log.ts";
 export type { StaticMember } from "./replica/options.ts";
 
-// --- Keys: docs/keys.md ---
+// --- Keys: docs/guide/keys.md ---
 
 export { type Revision, revision } from "./base/ids.ts";
 export type {
@@ -37,12 +37,12 @@ export type {
   TtlOptions,
 } from "./client/kv.ts";
 export type { Namespace } from "./client/namespace.ts";
-export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/values.ts";
+export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
 export type { KeyValue, ResponseHeader } from "./protocol/key-value.ts";
 export type { SortTarget } from "./protocol/requests.ts";
 export type { LevelEntry } from "./protocol/responses.ts";
 
-// --- Transactions: docs/transactions.md ---
+// --- Transactions: docs/guide/transactions.md ---
 
 export type { DeleteOpResult, GetOpResult, PutOpResult } from "./client/kv.ts";
 export {
@@ -54,19 +54,19 @@ export {
   type TxnOpResult,
   type TxnOutcome,
 } from "./client/txn.ts";
+export { type Isolation, type Stm, type StmOptions, type StmResult, stm } from "./concurrency/stm.ts";
 export type { Compare } from "./protocol/requests.ts";
-export { type Isolation, type Stm, type StmOptions, type StmResult, stm } from "./recipes/stm.ts";
 
-// --- Watches: docs/watches.md ---
+// --- Watches: docs/guide/watches.md ---
 
 export type { GetAndWatchOptions, Watch, WatchBatch, WatchEvent, WatchOptions } from "./client/watch.ts";
 export {
   type ConfigUpdate,
   ConfigWatcher,
   type ConfigWatcherOptions,
-} from "./recipes/config-watcher.ts";
+} from "./concurrency/config-watcher.ts";
 
-// --- Leases: docs/leases.md ---
+// --- Leases: docs/guide/leases.md ---
 
 export { type LeaseId, leaseId } from "./base/ids.ts";
 export type {
@@ -82,28 +82,28 @@ export type {
 } from "./client/lease.ts";
 export type { LeaseDetails } from "./protocol/responses.ts";
 
-// --- Sessions, locks, elections: docs/concurrency.md ---
+// --- Sessions, locks, elections: docs/guide/locks-and-elections.md ---
 
-export type { WaitOptions } from "./recipes/bounds.ts";
-export { Election, type LeaderAnswer, observeElection } from "./recipes/election.ts";
-export { type Held, type HoldOptions, type LeadOptions, lead, takeLock, withLock } from "./recipes/held.ts";
-export { type InitializeOptions, initializeOnce } from "./recipes/initialize-once.ts";
-export { Mutex } from "./recipes/mutex.ts";
-export { type Presence, present } from "./recipes/present.ts";
-export { Session, type SessionOptions } from "./recipes/session.ts";
+export type { WaitOptions } from "./concurrency/call-context.ts";
+export { Election, type LeaderAnswer, observeElection } from "./concurrency/election.ts";
+export { type Presence, present } from "./concurrency/ephemeral-key.ts";
+export { type InitializeOptions, initializeOnce } from "./concurrency/initialize-once.ts";
+export { type Held, type HoldOptions, type LeadOptions, lead, takeLock, withLock } from "./concurrency/lock.ts";
+export { Mutex } from "./concurrency/mutex.ts";
+export { Session, type SessionOptions } from "./concurrency/session.ts";
 
-// --- The cluster: docs/running.md ---
+// --- The cluster: docs/operations/configuration.md ---
 
 export { type ClusterId, formatId, type LogIndex, type MemberId, memberId, parseId, type Term } from "./base/ids.ts";
 export type { Alarms, AlarmsAnswer } from "./client/alarms.ts";
 export type { HashAnswer, StatusAnswer, VitalsAnswer } from "./client/client.ts";
 export type { MemberAddAnswer, Members, MembersAnswer } from "./client/members.ts";
-export type { Figures, MemberVitals, Sample, Trends } from "./figures/figures.ts";
+export type { Figures, MemberVitals, Sample, Trends } from "./health/stats.ts";
 export type { Member } from "./protocol/key-value.ts";
 export type { AlarmType } from "./protocol/requests.ts";
 export type { Alarm, PeerVitals } from "./protocol/responses.ts";
 
-// --- Backups: docs/backup.md ---
+// --- Backups: docs/operations/backup-and-restore.md ---
 
 export type { SnapshotInfo, SnapshotOptions, SnapshotStream } from "./client/snapshot.ts";
 export {
@@ -116,7 +116,7 @@ export {
   snapshotStatus,
 } from "./node/snapshot.ts";
 
-// --- Errors: docs/errors.md ---
+// --- Errors: docs/reference/errors.md ---
 
 export {
   type ErrorCode,

@@ -1,4 +1,4 @@
-# Checks each pull request on Linux, macOS and Windows. The long suites run in `.ci/run`. See docs/platforms.md.
+# Checks each pull request on Linux, macOS and Windows. The long suites run in `.ci/run`. See docs/operations/platforms.md.
 name: test
 on:
   pull_request:
@@ -32,4 +32,4 @@ jobs:
         run: npm test
       # The other suites use /proc, signals or tools of Linux.
       - if: runner.os != 'Linux'
-        run: npx vitest run test/conformance test/kv test/machine test/raft
+        run: npx vitest run test/unit/conformance test/unit/kv test/unit/state-machine test/unit/raft

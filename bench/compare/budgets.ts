@@ -6,7 +6,7 @@ import { keysCase } from "./growth.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { MEMORY_CASE } from "./memory.ts";
-import { PIPE } from "./pipe.ts";
+import { PIPE } from "./upper-bound.ts";
 
 export interface Verdict {
   readonly budget: string;

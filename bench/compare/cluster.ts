@@ -4,7 +4,33 @@ import { openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { type Scratch, stop } from "../support/scratch.ts";
-import type { LoadKind } from "./load.ts";
+
+/** What a generator does in a loop, once for each client. */
+export type LoadKind =
+  /** A key that nobody has written yet. */
+  | "put"
+  /** Exactly `keys` distinct keys, then it ends. */
+  | "fill"
+  /** The same, a hundred keys to a directory. */
+  | "fill-directories"
+  /** One of the `keys` that were filled before. */
+  | "overwrite"
+  | "get"
+  | "get-serializable"
+  /** Four gets, then a put over one of the keys. */
+  | "mixed"
+  /** Each client its own key, compared by its revision. */
+  | "cas"
+  /** A directory: a hundred keys. */
+  | "range"
+  /** One key that all `watchers` watch: done once the last of them knows. */
+  | "watch-one"
+  /** Each watcher its own key: done once its watcher knows. */
+  | "watch-many"
+  /** A renewal of one of `leases`. */
+  | "lease"
+  /** Puts every 20 ms; for a line on its input it says how long no put was acknowledged that began after it. */
+  | "fail-over";
 
 export interface Contender {
   readonly name: string;

@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { RUN_TS } from "../../test/support/run-ts.ts";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { shown } from "../support/statistics.ts";
 import type { Question } from "./comparison.ts";
 

@@ -7,7 +7,7 @@ import { freeBlock } from "../../src/platform/node/ports.ts";
 import type { Scratch } from "../support/scratch.ts";
 import { accepted, type Cluster, type Contender, isHealthy, logFile, Member, post, startAll } from "./cluster.ts";
 
-const LOADER_SOURCE = fileURLToPath(new URL("../etcd-load", import.meta.url));
+const LOADER_SOURCE = fileURLToPath(new URL("../load/etcd", import.meta.url));
 /** Where Go's own installer puts it: often in nobody's PATH. */
 const GO_DIR = "/usr/local/go/bin";
 const QUOTA_BYTES = 8 * 2 ** 30;

@@ -3,7 +3,7 @@
  * size has a cluster of its own, so that rounds alternate between sizes as they do between contenders.
  */
 import { setTimeout as delay } from "node:timers/promises";
-import { residentMb } from "../support/process-stats.ts";
+import { residentMb } from "../../test/support/process-stats.ts";
 import { median, shown } from "../support/statistics.ts";
 import { stopAll } from "./cluster.ts";
 import type { Question, Running } from "./comparison.ts";

@@ -1,8 +1,8 @@
-/** What Kubernetes' API server asks of its store (test/clients/go/crowd), and the processor time that this costs all members. */
+/** What Kubernetes' API server asks of its store (test/compat/etcd-clients/go/crowd), and the processor time that this costs all members. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { buildGo } from "../../test/clients/programs.ts";
-import { cpuSeconds } from "../support/process-stats.ts";
+import { buildGo } from "../../test/support/etcd-programs.ts";
+import { cpuSeconds } from "../../test/support/process-stats.ts";
 import type { Question } from "./comparison.ts";
 
 /** The last one counts for `SERVING`: by then, V8 has compiled what it compiles. */

@@ -1,35 +1,8 @@
-/** One run of a load generator: its flags, its line of figures. The generators are ../quorate-load.ts and ../etcd-load. */
+/** One run of a load generator: its flags, its line of figures. The generators are ../load/quorate.ts and ../load/etcd. */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";
 import type { Scratch } from "../support/scratch.ts";
-import type { Cluster, Contender } from "./cluster.ts";
-
-/** What a generator does in a loop, once for each client. */
-export type LoadKind =
-  /** A key that nobody has written yet. */
-  | "put"
-  /** Exactly `keys` distinct keys, then it ends. */
-  | "fill"
-  /** The same, a hundred keys to a directory. */
-  | "fill-directories"
-  /** One of the `keys` that were filled before. */
-  | "overwrite"
-  | "get"
-  | "get-serializable"
-  /** Four gets, then a put over one of the keys. */
-  | "mixed"
-  /** Each client its own key, compared by its revision. */
-  | "cas"
-  /** A directory: a hundred keys. */
-  | "range"
-  /** One key that all `watchers` watch: done once the last of them knows. */
-  | "watch-one"
-  /** Each watcher its own key: done once its watcher knows. */
-  | "watch-many"
-  /** A renewal of one of `leases`. */
-  | "lease"
-  /** Puts every 20 ms; for a line on its input it says how long no put was acknowledged that began after it. */
-  | "fail-over";
+import type { Cluster, Contender, LoadKind } from "./cluster.ts";
 
 export interface Load {
   readonly kind: LoadKind;

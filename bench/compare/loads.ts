@@ -1,5 +1,5 @@
 /** Questions that a load generator answers: throughput and latency of one kind of call. */
-import { residentMb } from "../support/process-stats.ts";
+import { residentMb } from "../../test/support/process-stats.ts";
 import { median, shown } from "../support/statistics.ts";
 import { type Contender, stopAll } from "./cluster.ts";
 import type { Column, Comparison, Question, Running, Sizes } from "./comparison.ts";

@@ -1,6 +1,6 @@
 /** Memory of a node after exactly so many puts of distinct keys and a rest, on a cluster that did nothing else. */
 import { setTimeout as delay } from "node:timers/promises";
-import { residentMb } from "../support/process-stats.ts";
+import { residentMb } from "../../test/support/process-stats.ts";
 import { median, shown } from "../support/statistics.ts";
 import type { Question } from "./comparison.ts";
 import { runLoad } from "./load.ts";

@@ -2,12 +2,12 @@
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { makeCertificates } from "../../src/cli/certificates.ts";
 import { connect } from "../../src/node/connect.ts";
 import type { ClientTls } from "../../src/node/tls.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
-import { RUN_TS } from "../../test/support/run-ts.ts";
-import { clientTls, memberTls } from "../support/certificates.ts";
+import { clientTls, memberTls } from "../../test/support/certificate-paths.ts";
 import type { Scratch } from "../support/scratch.ts";
 import {
   accepted,
@@ -49,7 +49,7 @@ export function baseline(root: string): Contender {
 function contenderAt(name: string, root: string): Contender {
   return {
     name,
-    loader: [process.execPath, ...RUN_TS, join(root, "bench/quorate-load.ts")],
+    loader: [process.execPath, ...RUN_TS, join(root, "bench/load/quorate.ts")],
     command: [process.execPath, mainOf(root)],
     cannot: {},
     isFull: true,

@@ -3,7 +3,7 @@ import Table from "cli-table3";
 import { medianInterval, shown } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Comparison, type Question, ratios, summary } from "./comparison.ts";
-import { PIPE, PIPE_WITH_KEYS } from "./pipe.ts";
+import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
 
 /** What quorate is held against, where it takes part. */
 const BASES = ["etcd", "baseline", PIPE.name, PIPE_WITH_KEYS.name];

@@ -1,6 +1,6 @@
 /** What it takes to start a member, and to run a command. */
 import { spawnSync } from "node:child_process";
-import { childrenSeconds, threadsSeconds } from "../support/process-stats.ts";
+import { childrenSeconds, threadsSeconds } from "../../test/support/process-stats.ts";
 import { cleanEnvironment, type Member } from "./cluster.ts";
 import type { Question } from "./comparison.ts";
 

@@ -1,6 +1,6 @@
 /**
  * Keys and values of the load generators: 32 bytes, spread over the whole space, named by a number, so that what one process
- * wrote another can read. bench/etcd-load/keys.go makes the same ones. A generator shares its processor with what it
+ * wrote another can read. bench/load/etcd/keys.go makes the same ones. A generator shares its processor with what it
  * measures, so each is a few look-ups in a table.
  */
 

@@ -2,7 +2,7 @@
 #   quorate certs init certs --hosts quorate+quorate-0.quorate-peers+quorate-1.quorate-peers+quorate-2.quorate-peers
 #   kubectl create secret generic quorate-certs --from-file=certs/quorate --from-file=certs/client/client.crt --from-file=certs/client/client.key
 # Do it again before they end, after "kubectl delete secret quorate-certs". Members read the new files by themselves.
-# For more members, or fewer, follow docs/production.md#in-kubernetes: "kubectl scale" alone is not enough.
+# For more members, or fewer, follow docs/operations/deployment.md#in-kubernetes: "kubectl scale" alone is not enough.
 apiVersion: v1
 kind: Service
 metadata:

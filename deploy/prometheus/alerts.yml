@@ -1,4 +1,4 @@
-# Alerts for a quorate cluster. Each one names what to do; docs/production.md has the steps.
+# Alerts for a quorate cluster. Each one names what to do; docs/operations/deployment.md has the steps.
 # The labels job and instance are Prometheus's own: give each cluster a job of its own.
 groups:
   - name: quorate
@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has no leader: nobody can write"
-          action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/production.md#the-majority-is-gone
+          action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone
 
       - alert: QuorateDiffers
         expr: quorate_state_hash_mismatch > 0

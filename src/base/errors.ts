@@ -44,7 +44,7 @@ interface Failure {
   readonly message: string;
 }
 
-/** Add new errors at the end, because the order is part of the protocol. Add them to docs/errors.md too. */
+/** Add new errors at the end, because the order is part of the protocol. Add them to docs/reference/errors.md too. */
 export const FAILURES = {
   EMPTY_KEY: { status: "INVALID_ARGUMENT", message: "etcdserver: key is not provided" },
   KEY_NOT_FOUND: { status: "INVALID_ARGUMENT", message: "etcdserver: key not found" },
@@ -174,7 +174,7 @@ export const FAILURES = {
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the stm could not commit" },
 } as const;
 
-/** The reason: one of the codes in docs/errors.md. */
+/** The reason: one of the codes in docs/reference/errors.md. */
 export type ErrorCode = keyof typeof FAILURES;
 
 /** Facts about the error, by name, for example `{ compactRevision: 7 }`. */
@@ -201,7 +201,7 @@ export interface StoreErrorOptions extends ErrorOptions {
  */
 export class StoreError extends Error {
   override readonly name = "StoreError";
-  /** The reason: docs/errors.md has each code and its remedy. */
+  /** The reason: docs/reference/errors.md has each code and its remedy. */
   readonly code: ErrorCode;
   /** Whether the operation happened. */
   readonly outcome: Outcome;

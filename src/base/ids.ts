@@ -1,6 +1,6 @@
 /**
  * Counters are numbers, because they never reach 2^53. Ids can be any 64 bits, so they are bigints
- * (docs/decisions/0001).
+ * (docs/internals/decisions/0001).
  */
 declare const brand: unique symbol;
 type Brand<T, B extends string> = T & { readonly [brand]: B };

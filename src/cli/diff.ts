@@ -8,10 +8,10 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { type GetOpResult, rangeRequest } from "../client/kv.ts";
 import { op } from "../client/txn.ts";
+import { isTemporary } from "../concurrency/call-context.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeResult, Response } from "../protocol/responses.ts";
-import { isTemporary } from "../recipes/bounds.ts";
-import { pagesOf } from "../transport/pages.ts";
+import { pagesOf } from "../transport/pagination.ts";
 import type { CallLimits } from "./globals.ts";
 
 /**

@@ -81,15 +81,18 @@ function restartOf({ details: { missingMembers: names } }: StoreError): string |
   const name = String(names).split(",")[0]!;
   // A member that was added and never ran has no name, but only an address.
   if (name.includes("://"))
-    return "start the new member as `quorate member add` has said. If this address is wrong: docs/trouble.md#a-new-member-has-a-wrong-address";
-  return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/production.md#the-majority-is-gone`;
+    return "start the new member as `quorate member add` has said. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
+  return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/operations/deployment.md#the-majority-is-gone`;
 }
 
 /** The error's text. etcd's texts about logins do not say what to do. */
 export function textOf(error: unknown): string {
   return messageOf(error)
     .replace(NO_LOGIN, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
-    .replace(/ID or password$/, "$& (nobody knows the one of root? docs/users.md#the-password-of-root-is-lost)");
+    .replace(
+      /ID or password$/,
+      "$& (nobody knows the one of root? docs/operations/authentication.md#the-password-of-root-is-lost)",
+    );
 }
 
 /** The error's text on one line, with what to do about it. */
@@ -101,7 +104,7 @@ export function reasonOf(error: unknown): string {
   return typed(remedy === undefined ? line : `${line} (${remedy})`);
 }
 
-/** Like `reasonOf`, for errors that end a member or keep it from starting. docs/trouble.md explains their codes. */
+/** Like `reasonOf`, for errors that end a member or keep it from starting. docs/operations/troubleshooting.md explains their codes. */
 export function memberReasonOf(error: unknown): string {
   return StoreError.is(error) ? `[${error.code}] ${reasonOf(error)}` : reasonOf(error);
 }

@@ -4,10 +4,10 @@
  * text.
  */
 import { formatId } from "../base/ids.ts";
+import { RESPONSE_HEADER } from "../protocol/common-messages.ts";
 import { type Field, type FieldRows, type FieldsOf, rowsOf, snake } from "../protocol/fields.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
-import { RESULTS } from "../protocol/kinds.ts";
-import { RESPONSE_HEADER } from "../protocol/parts.ts";
+import { RESULTS } from "../protocol/request-table.ts";
 import type { OpResult, Response, Result } from "../protocol/responses.ts";
 
 /** Undefined fields are left out. */

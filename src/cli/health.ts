@@ -2,8 +2,8 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { StoreError } from "../base/errors.ts";
 import { endpointUrl } from "../client/addresses.ts";
-import type { MemberVitals } from "../figures/figures.ts";
-import { type Finding, findings } from "../figures/findings.ts";
+import { type Finding, findings } from "../health/checks.ts";
+import type { MemberVitals } from "../health/stats.ts";
 import { parseAddress } from "../transport/address.ts";
 import { Ended, EXIT, fail, typed } from "./exit.ts";
 import { type Globals, requireRunning, withClient } from "./globals.ts";

@@ -16,7 +16,7 @@ type Run = typeof import("./run.ts");
 const WANTS_MODULES = /^--(cpu-prof|heap-prof|prof|inspect)/;
 const OTHERS_MAY_WRITE = 0o022;
 
-/** Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start (docs/decisions/0033). */
+/** Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start (docs/internals/decisions/0033). */
 function useCompileCache(): void {
   const { enableCompileCache } = require("node:module") as { enableCompileCache?: (directory: string) => unknown };
   if (enableCompileCache === undefined) return;

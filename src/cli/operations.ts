@@ -2,16 +2,25 @@
  * Turns the arguments of `get`, `put` and `del` into requests, for commands and for lines of a transaction. Rules and
  * texts are etcdctl's.
  */
+
+import { type LeaseId, leaseId } from "../base/ids.ts";
 import { deleteRequest, putRequest, type RangeSelection, rangeRequest } from "../client/kv.ts";
 import { isOneKey } from "../protocol/range.ts";
 import type { DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget } from "../protocol/requests.ts";
 import type { RangeResult, Response } from "../protocol/responses.ts";
-import { pagesOf } from "../transport/pages.ts";
-import { parseLease } from "./commands/lease.ts";
+import { pagesOf } from "../transport/pagination.ts";
 import { fail } from "./exit.ts";
 import type { DelFlags, GetFlags, PutFlags } from "./flags.ts";
 
 type Text = string | Uint8Array;
+
+/** Reads a lease id in hexadecimal, as etcdctl writes it. */
+export function parseLease(text: string): LeaseId {
+  if (!/^(0x)?[0-9A-Fa-f]{1,16}$/.test(text)) {
+    fail("badArguments", `bad lease ID (${text}), expecting ID in hexadecimal`);
+  }
+  return leaseId(BigInt.asIntN(64, BigInt(text.startsWith("0x") ? text : `0x${text}`)));
+}
 
 /** The selected keys, as options of the client. */
 export function selected(

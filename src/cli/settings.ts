@@ -4,9 +4,9 @@
  */
 import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../node/tls.ts";
-import { PAGE_MODES, type PageMode } from "../protocol/kinds.ts";
+import { PAGE_MODES, type PageMode } from "../protocol/request-table.ts";
 import type { StaticMember } from "../replica/options.ts";
-import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/keepers/compactor.ts";
+import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/background/compactor.ts";
 import { commaList, type QuorateCommand, wholeNumber } from "./globals.ts";
 
 export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;

@@ -12,7 +12,6 @@ import type { Command } from "commander";
 import { decodeUtf8, encodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import type { CompareOperator } from "../client/txn.ts";
 import type { Compare, CompareResult, RequestOp, TxnRequest } from "../protocol/requests.ts";
-import { parseLease } from "./commands/lease.ts";
 import { reasonOf } from "./exit.ts";
 import {
   addDelFlags,
@@ -24,7 +23,7 @@ import {
   parseTyped,
 } from "./flags.ts";
 import { quote, unquote } from "./go-quote.ts";
-import { delRequest, getRequest, putOf } from "./operations.ts";
+import { delRequest, getRequest, parseLease, putOf } from "./operations.ts";
 
 export function parseTxn(text: string): TxnRequest {
   const lines = text.split("\n");

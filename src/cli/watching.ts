@@ -4,12 +4,12 @@ import { CommanderError } from "commander";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { Watch, WatchBatch } from "../client/watch.ts";
-import { runCommand } from "./command.ts";
 import { CommandError, Ended, EXIT, fail, reasonOf, textOf } from "./exit.ts";
 import { addWatchFlags, parseTyped, type WatchFlags } from "./flags.ts";
 import { afterDashes, type CallLimits, type Globals, reach, variable, withClient } from "./globals.ts";
 import { quote, quoteText } from "./go-quote.ts";
 import { selected } from "./operations.ts";
+import { runCommand } from "./subprocess.ts";
 
 /** The command gets variables of this length on every system. */
 const SHORT = 4_096;

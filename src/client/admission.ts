@@ -5,7 +5,7 @@
 import { onceAborted } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
-import { DeadlineTimer } from "../transport/waiting-calls.ts";
+import { DeadlineTimer } from "../transport/pending-calls.ts";
 
 export interface AdmissionLimits {
   /** The most calls under way. Servers take 16,384 on one connection. */

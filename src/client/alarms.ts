@@ -1,5 +1,5 @@
 import { printable } from "../base/printable.ts";
-import { check, object, oneOf, type Shape } from "../base/shapes.ts";
+import { check, object, oneOf, type Shape } from "../base/validate.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { AlarmRequest, AlarmType } from "../protocol/requests.ts";
 import type { Alarm, AlarmResult, Response } from "../protocol/responses.ts";

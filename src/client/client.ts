@@ -5,14 +5,14 @@ import { deferred } from "../base/deferred.ts";
 import { badConfig, FAILURES, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, count, flag, integer, isObject, object, type Shape, shape, text } from "../base/shapes.ts";
-import { type MemberVitals, named } from "../figures/figures.ts";
+import { check, count, flag, integer, isObject, object, type Shape, shape, text } from "../base/validate.ts";
+import { type MemberVitals, named } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { type Channel, CLOSED } from "../protocol/channel.ts";
 import { ownRequest } from "../protocol/codec.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
-import { ruleOf } from "../protocol/kinds.ts";
+import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from "../protocol/responses.ts";
 import { Admission, type AdmissionLimits } from "./admission.ts";
@@ -20,6 +20,7 @@ import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { closedError, type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
 import { type ClientObserver, SLOW_MS, withLog } from "./events.ts";
+import { type ClientOperation, Registrations } from "./exactly-once.ts";
 import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
@@ -27,7 +28,6 @@ import { rejectYielding } from "./loops.ts";
 import { Members, memberShape } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
-import { type ClientOperation, Registrations } from "./once.ts";
 import { OpenSessions } from "./open-sessions.ts";
 import { endOf, isMemberTrouble, isRefusedHere, mayRetry, nextStep, pauseMs } from "./retry.ts";
 import type { Route } from "./route.ts";
@@ -282,7 +282,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /**
    * Reads a member's whole state at one revision, as the bytes of a snapshot file. A cluster can be restored from it
-   * (docs/backup.md). The snapshot holds everything that this member had applied when the call began, and needs no
+   * (docs/operations/backup-and-restore.md). The snapshot holds everything that this member had applied when the call began, and needs no
    * majority. In Node.js use `saveSnapshot`, which writes a file and verifies it.
    *
    * @example

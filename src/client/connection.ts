@@ -1,6 +1,6 @@
 /** The options of `connect` that are the same on every runtime. */
 import { badConfig } from "../base/errors.ts";
-import { aboveZero, type Fields, flag, having, type Shape, shape, text } from "../base/shapes.ts";
+import { aboveZero, type Fields, flag, having, type Shape, shape, text } from "../base/validate.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { Credentials, SecretSource } from "../protocol/identity.ts";
 import type { ChannelOptions } from "../transport/client-channel.ts";

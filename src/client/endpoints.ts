@@ -10,8 +10,8 @@ import { type Channel, CLOSED, type LeaderChange } from "../protocol/channel.ts"
 import { isLoginOver } from "../protocol/identity.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 import type { ClientObserver } from "./events.ts";
+import { SAME_MAX, Search } from "./redial.ts";
 import type { Route } from "./route.ts";
-import { SAME_MAX, Search } from "./search.ts";
 
 /** Opens a channel to one endpoint. Rejects with `StoreError`. */
 export type Dial = (endpoint: string, timeoutMs: number, signal: AbortSignal) => Promise<ClientChannel>;

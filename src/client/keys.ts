@@ -5,12 +5,12 @@ import { crc32 } from "../base/crc32.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, leaseId, NO_LEASE } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check } from "../base/shapes.ts";
+import { check } from "../base/validate.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
-import { pagesOf } from "../transport/pages.ts";
+import { pagesOf } from "../transport/pagination.ts";
 import { Admission, type AdmissionLimits } from "./admission.ts";
 import {
   bytesOf,
@@ -48,7 +48,7 @@ import type { Leases } from "./lease.ts";
 import { iterate } from "./loops.ts";
 import type { OpenSessions } from "./open-sessions.ts";
 import { op, Txn } from "./txn.ts";
-import { reader, type Validator } from "./values.ts";
+import { reader, type Validator } from "./value-schema.ts";
 import {
   GET_AND_WATCH_OPTIONS,
   type GetAndWatchOptions,

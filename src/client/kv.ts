@@ -16,7 +16,7 @@ import {
   shape,
   signal,
   textOrBytes,
-} from "../base/shapes.ts";
+} from "../base/validate.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import { prefixEnd, ZERO } from "../protocol/range.ts";
 import type { DeleteRangeRequest, LevelRequest, PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";

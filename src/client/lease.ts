@@ -4,7 +4,7 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { aboveZero, check, flag, integer, object, oneOf, type Shape, signal } from "../base/shapes.ts";
+import { aboveZero, check, flag, integer, object, oneOf, type Shape, signal } from "../base/validate.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";

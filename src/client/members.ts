@@ -1,6 +1,6 @@
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, flag, id, listOf, object, type Shape, text } from "../base/shapes.ts";
+import { check, flag, id, listOf, object, type Shape, text } from "../base/validate.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Response } from "../protocol/responses.ts";

@@ -19,7 +19,7 @@ import {
 import type { LeaseHost, Leases } from "./lease.ts";
 import { prefixedRequest, strippedResult } from "./prefix.ts";
 import type { Txn } from "./txn.ts";
-import type { Validator } from "./values.ts";
+import type { Validator } from "./value-schema.ts";
 import type { GetAndWatchOptions, Watch, WatchOptions } from "./watch.ts";
 
 /**

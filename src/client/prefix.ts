@@ -1,12 +1,12 @@
 /**
  * Adds the prefix of a namespace to the keys of requests, and removes it from the keys of results (etcd-semantics 6.7).
- * protocol/kinds.ts says which fields hold keys.
+ * protocol/request-table.ts says which fields hold keys.
  */
 import { concatBytes } from "../base/bytes.ts";
 import type { Rekey } from "../protocol/fields.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
-import { REQUESTS, RESULTS } from "../protocol/kinds.ts";
 import { prefixEnd } from "../protocol/range.ts";
+import { REQUESTS, RESULTS } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Result } from "../protocol/responses.ts";
 import type { WireEvent } from "../protocol/watch.ts";

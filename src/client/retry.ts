@@ -1,9 +1,9 @@
 /**
  * Decides whether the client sends a request again after an error. A read may always be repeated, and so may a numbered
- * write (once.ts) with the same number. Any other write may be repeated only if it certainly was not applied.
+ * write (exactly-once.ts) with the same number. Any other write may be repeated only if it certainly was not applied.
  */
 import { type ErrorCode, StoreError } from "../base/errors.ts";
-import { ruleOf } from "../protocol/kinds.ts";
+import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 
 /** Another attempt may succeed, even at the same member. `TOO_MANY_REQUESTS` is not here: the caller must slow down. */

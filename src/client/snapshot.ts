@@ -3,7 +3,7 @@ import { unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { type Fields, object, type Shape, text } from "../base/shapes.ts";
+import { type Fields, object, type Shape, text } from "../base/validate.ts";
 import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";

@@ -6,7 +6,7 @@
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, integer, isObject, listOf, type Shape, shape } from "../base/shapes.ts";
+import { check, integer, isObject, listOf, type Shape, shape } from "../base/validate.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { OpResult, Response, TxnResult } from "../protocol/responses.ts";

@@ -4,7 +4,7 @@ import { compareBytes } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
-import { count, type Fields, flag, object, type Shape, signal } from "../base/shapes.ts";
+import { count, type Fields, flag, object, type Shape, signal } from "../base/validate.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { TimeSlice } from "../platform/time-slice.ts";

@@ -6,8 +6,8 @@ import { revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { TOP } from "../protocol/range.ts";
 import type { HashKvResult } from "../protocol/responses.ts";
-import { type Budget, type Slices, sortInSlices } from "./slices.ts";
 import type { Store } from "./store.ts";
+import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 
 interface HashedRecord {
   readonly main: number;

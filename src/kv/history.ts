@@ -2,7 +2,7 @@
  * The newest changes in memory, within a limit of bytes. Watches that keep up read from here, slow ones from the stored
  * records.
  */
-import type { RevisionRecord } from "../base/long-record.ts";
+import type { RevisionRecord } from "../base/large-record.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 
 /** The key-value after a change. A deletion has version 0 and no value. */

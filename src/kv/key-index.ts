@@ -8,7 +8,7 @@
  * Nothing grows in one large step: the table gets one bucket with each new number.
  */
 import { HalfSipHash } from "../base/half-sip-hash.ts";
-import { KeyOrder } from "./key-order.ts";
+import { KeyOrder } from "./btree.ts";
 import { Column, KeyRecords } from "./key-records.ts";
 
 /** `find` returns this if no key has the name. */

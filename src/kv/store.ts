@@ -6,19 +6,19 @@ import { fail } from "../base/assert.ts";
 import { compareBytes, EMPTY, fromByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../base/ids.ts";
-import type { RevisionRecord } from "../base/long-record.ts";
-import { type PackedKeyValue, PackedRange } from "../protocol/direct.ts";
+import type { RevisionRecord } from "../base/large-record.ts";
+import { type PackedKeyValue, PackedRange } from "../protocol/fast-path.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { following, type Span, spanOf, TOP } from "../protocol/range.ts";
 import type { PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";
 import type { RangeResult } from "../protocol/responses.ts";
-import { DroppedKeys } from "./dropped-keys.ts";
+import { DroppedKeys } from "./compacted-tombstones.ts";
 import { type Change, ChangeHistory } from "./history.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
-import { type ResultRoom, UNBOUNDED } from "./result-room.ts";
-import { type Budget, type Slices, sortInSlices } from "./slices.ts";
+import { type ResultRoom, UNBOUNDED } from "./result-limit.ts";
+import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 
-/** machine/records.ts implements this. */
+/** state-machine/records.ts implements this. */
 export interface RecordStore {
   /** A deletion has version 0. Throws `STATE_CORRUPT` if there is no such record. */
   read(main: number, sub: number): Change;

@@ -1,5 +1,5 @@
 /**
- * Bounds the keys that a transaction in the log visits (docs/decisions/0035). Every member must reach the same decision,
+ * Bounds the keys that a transaction in the log visits (docs/internals/decisions/0035). Every member must reach the same decision,
  * also when a later release replays the log. So the counting rule is frozen, and it depends only on replicated data:
  *
  * - All compares of each transaction that is reached count, and the operations of the branches that are taken.
@@ -12,8 +12,8 @@ import { toByteString } from "../base/bytes.ts";
 import { FAILURES, StoreError } from "../base/errors.ts";
 import { isOneKey, type Span, spanOf } from "../protocol/range.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
-import type { Budget, Slices } from "./slices.ts";
 import type { KeyWalker, Store } from "./store.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 
 /** So many bytes count as one more key. Part of the counting rule: never change it. */
 const BYTES_PER_KEY = 1_024;

@@ -10,9 +10,9 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
 import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { DeleteRangeResult, OpResult, TxnResult } from "../protocol/responses.ts";
-import type { ResultRoom } from "./result-room.ts";
-import type { Budget, Slices } from "./slices.ts";
+import type { ResultRoom } from "./result-limit.ts";
 import { type KeyWalker, type Store, stepsFor } from "./store.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 import { TxnKeys } from "./txn-keys.ts";
 
 /**

@@ -1,6 +1,6 @@
-/** `connect` makes a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (etcd.ts). */
+/** `connect` makes a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts). */
 import { badConfig, StoreError } from "../base/errors.ts";
-import { check, object, oneOf, type Shape } from "../base/shapes.ts";
+import { check, object, oneOf, type Shape } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from "../client/connection.ts";
@@ -70,7 +70,7 @@ async function checkForEtcd(endpoints: readonly string[], options: ConnectOption
   if (foreign !== undefined) {
     throw badConfig(`${foreign} is an address for quorate's own protocol: etcd's begin with http://`);
   }
-  const { refuseForEtcd } = await import("../etcd/node/etcd.ts");
+  const { refuseForEtcd } = await import("./connect-etcd.ts");
   refuseForEtcd(options);
 }
 
@@ -95,18 +95,18 @@ function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined
           StoreError.is(error, "UNAVAILABLE") &&
           (error.details.httpStatus !== undefined || speaksOtherwise(error.cause));
         if (!isWithoutWebSocket) throw error;
-        const server = await (await import("../etcd/node/etcd.ts")).serverAt(url, { timeoutMs, signal, tls });
+        const server = await (await import("./connect-etcd.ts")).serverAt(url, { timeoutMs, signal, tls });
         // A status from 500 on is temporary: a stopping member sends it.
         if (server === "quorate" && Number(error.details.httpStatus) < 500) throw withoutWebSockets(endpoint, error);
         isEtcd = server === "etcd" && options.protocol !== "quorate" && !isWebSocket(endpoint);
         if (!isEtcd) throw error;
       }
     }
-    return (await import("../etcd/node/etcd.ts")).dialEtcd(url, { timeoutMs, signal, tls }, options, clock);
+    return (await import("./connect-etcd.ts")).dialEtcd(url, { timeoutMs, signal, tls }, options, clock);
   };
 }
 
 function withoutWebSockets(endpoint: string, cause: StoreError): StoreError {
-  const what = `the proxy at ${endpoint} does not pass WebSockets on: let it send the headers "Upgrade" and "Connection" to the member (docs/proxies.md)`;
+  const what = `the proxy at ${endpoint} does not pass WebSockets on: let it send the headers "Upgrade" and "Connection" to the member (docs/operations/proxies.md)`;
   return badConfig(what, cause);
 }

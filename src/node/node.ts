@@ -13,15 +13,14 @@ import {
   shape,
   signal as signalShape,
   text,
-} from "../base/shapes.ts";
+} from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import { ENDPOINTS } from "../client/connection.ts";
 import { inProcessClient } from "../client/in-process.ts";
-import { NodeMetrics } from "../figures/node/metrics.ts";
 import type { Disk } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
-import { reportFewDescriptors } from "../platform/node/descriptors.ts";
 import { diagnostics } from "../platform/node/diagnostics.ts";
+import { reportFewDescriptors } from "../platform/node/fd-limit.ts";
 import { jwtReader } from "../platform/node/jwt.ts";
 import { typedAnywhere } from "../platform/node/own-command.ts";
 import { processName } from "../platform/node/process-name.ts";
@@ -35,11 +34,12 @@ import { SERVER_FIELDS, type ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { isSameAddress, parseListenAddress } from "../transport/address.ts";
-import { reachedAt } from "../transport/node/reached.ts";
+import { reachedAt } from "../transport/node/advertise-address.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { addressesOf } from "./addresses.ts";
 import { connect } from "./connect.ts";
+import { NodeMetrics } from "./metrics.ts";
 import { MEMBER_TLS, type MemberTls, openMemberTls } from "./tls.ts";
 
 /** Options of `Node.open()`. */
@@ -57,7 +57,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly token?: string | undefined;
   /**
    * A new member waits until all others have answered. Set this if one of them is lost for good, and if this member has
-   * not run since it was added or replaced: then it waits for 5 seconds only (docs/trouble.md).
+   * not run since it was added or replaced: then it waits for 5 seconds only (docs/operations/troubleshooting.md).
    */
   readonly skipWaitForPeers?: boolean | undefined;
   /**

@@ -1,5 +1,5 @@
 import { badConfig } from "../base/errors.ts";
-import { flag, object, type Shape, text } from "../base/shapes.ts";
+import { flag, object, type Shape, text } from "../base/validate.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Tls, TlsFiles } from "../transport/node/tls.ts";
 

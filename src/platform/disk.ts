@@ -1,6 +1,6 @@
 /**
  * The disk of a member: databases like LevelDB's, and small files. Paths are relative and use "/".
- * test/conformance/disk.ts tests the disk of Node.js and the one in memory.
+ * test/unit/conformance/disk.ts tests the disk of Node.js and the one in memory.
  *
  * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may be on the disk.
  */

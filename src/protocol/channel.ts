@@ -47,7 +47,7 @@ export interface WatchStreamOptions {
   readonly asEtcd?: boolean | undefined;
   /**
    * Watchers without `progressNotify` get a progress notification if automatic compaction would otherwise pass the
-   * revision at which their client resumes (docs/decisions/0034).
+   * revision at which their client resumes (docs/internals/decisions/0034).
    */
   readonly unrequestedProgress?: boolean | undefined;
   /** How many bytes the server may send before the client has consumed them. */

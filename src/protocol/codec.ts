@@ -13,7 +13,8 @@ import {
   StoreError,
 } from "../base/errors.ts";
 import { type ClusterId, type MemberId, revision as mintRevision, NO_LEASE } from "../base/ids.ts";
-import { writeAnswer, writeRequest } from "./direct.ts";
+import { cluster, keyValue, readKeyValue } from "./common-messages.ts";
+import { writeAnswer, writeRequest } from "./fast-path.ts";
 import {
   count,
   type Field,
@@ -30,9 +31,8 @@ import {
   tuple,
 } from "./fields.ts";
 import { Header, type KeyValue, type ResponseHeader } from "./key-value.ts";
-import { REQUESTS, RESULTS } from "./kinds.ts";
 import { MsgpackReader, pack, TXN_DEPTH_MAX } from "./msgpack.ts";
-import { cluster, keyValue, readKeyValue } from "./parts.ts";
+import { REQUESTS, RESULTS } from "./request-table.ts";
 import type { Request, TxnRequest } from "./requests.ts";
 import type { Response, Result } from "./responses.ts";
 import type { WatchRequest, WatchResponse, WireEvent } from "./watch.ts";

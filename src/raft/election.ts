@@ -182,7 +182,7 @@ export function handleVoteRequest(core: CoreState, from: MemberId, message: Requ
 /**
  * If two members ask for pre-votes at the same time, both could get them. Then each would vote for itself, and neither
  * would win. So the member with the less complete log gives way. If the logs are equal, the member with the higher id
- * gives way (docs/decisions/0012).
+ * gives way (docs/internals/decisions/0012).
  */
 function maybeGiveWay(core: CoreState, rival: MemberId, last: EntryId): void {
   if (rival > core.id && compareEntryIds(last, core.lastId) === 0) return;

@@ -3,7 +3,7 @@
  * and `takePersist` return. There is no I/O, clock or promise here: the same calls always give the same results.
  *
  * This file has the rules about terms. The other rules are in the files beside it. Ids such as A7 refer to
- * docs/reference/raft-notes.md.
+ * docs/internals/spec/raft-notes.md.
  */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";

@@ -260,7 +260,7 @@ function sendHeartbeat(core: CoreState, peer: Progress): void {
 
 /**
  * Sends heartbeats to just enough members for a quorum. Prefers members that answered the latest rounds, have the
- * longest logs, and answer soonest. If one of them fails, the next tick asks all (docs/decisions/0014).
+ * longest logs, and answer soonest. If one of them fails, the next tick asks all (docs/internals/decisions/0014).
  *
  * A member that forwarded a read is asked too, because it needs the commit index to serve the read.
  */

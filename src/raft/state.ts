@@ -4,6 +4,7 @@ import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 import { logIndex, term } from "../base/ids.ts";
 import type { RaftConfig, Restored } from "./config.ts";
 import type { Entry, EntryId, EntryKind } from "./entry.ts";
+import { Writes } from "./inflight-writes.ts";
 import { RaftLog } from "./log.ts";
 import { confFault } from "./membership.ts";
 import type { ConfState, SnapshotMeta } from "./membership-types.ts";
@@ -11,7 +12,6 @@ import type { DropReason, Message, Outgoing } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import { ReadRounds } from "./read-index.ts";
 import type { RaftRole, Ready, SoftState } from "./ready.ts";
-import { Writes } from "./writes.ts";
 
 export class CoreState {
   readonly config: RaftConfig;

@@ -5,13 +5,13 @@
  */
 import { LONG_VALUE } from "../base/bytes.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
-import type { Envelope } from "../machine/command.ts";
-import { requestsIn } from "../machine/entry-codec.ts";
-import type { Applied, Machine } from "../machine/machine.ts";
 import type { Clock } from "../platform/clock.ts";
 import { decodeConfChange } from "../raft/codec.ts";
 import type { Entry } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
+import type { Envelope } from "../state-machine/command.ts";
+import { requestsIn } from "../state-machine/entry-codec.ts";
+import type { Applied, Machine } from "../state-machine/state-machine.ts";
 
 export interface ApplierTurns {
   /** The most steps of the machine in one turn. */
@@ -20,7 +20,7 @@ export interface ApplierTurns {
   readonly pauseMs?: () => number;
 }
 
-/** A turn takes a few milliseconds (bench/hot-paths.ts). */
+/** A turn takes a few milliseconds (bench/micro/hot-paths.ts). */
 const TURNS: ApplierTurns = { steps: 2_048 };
 
 /** A request that needs more steps continues in the next turn. */

@@ -87,7 +87,7 @@ class BootstrapCheck {
       const { waitsFor } = this.#start;
       log.warn(
         { waitingFor: waitsFor },
-        "this member is new: it waits until every other member has answered once (docs/trouble.md#a-new-member-waits-for-a-lost-one)",
+        "this member is new: it waits until every other member has answered once (docs/operations/troubleshooting.md#a-new-member-waits-for-a-lost-one)",
       );
       this.#do(this.#isSure ? this.#start.waitNoLonger() : this.#start.remind());
     });

@@ -18,7 +18,7 @@ import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ConfState } from "../raft/membership-types.ts";
-import { walCorrupt } from "../storage/damage.ts";
+import { walCorrupt } from "../storage/corruption.ts";
 import type { MemberIdentity } from "../storage/data-dir.ts";
 import { isSameAddress } from "../transport/address.ts";
 import { type Bootstrap, DEFAULT_TOKEN, type ReplicaOptions } from "./options.ts";
@@ -57,7 +57,7 @@ export function randomId(random: Random): bigint {
 /**
  * In a static cluster, the id of a member is computed from the token and the member's name. The `clusterId`, by which
  * the members recognise each other, is computed from the token and the ids of all members. Clients know the cluster by
- * another id, which comes from the log (docs/decisions/0030).
+ * another id, which comes from the log (docs/internals/decisions/0030).
  *
  * A cluster that begins with one member has a random `clusterId`. If members were added later and the first one loses
  * its data, it can ask nobody, and begins a new cluster. The other members must not take it for the old one.
@@ -142,7 +142,8 @@ export function joining({ id, clusterId, members }: Omit<Extract<Bootstrap, { ki
 
 /** The name of a folder in the data directory. It exists if most members had other data. */
 export const OTHER_DATA = "other-data";
-const KEEP = "Keep this directory, because its data may be the newest. docs/backup.md#old-copies says how to go on";
+const KEEP =
+  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#old-copies says how to go on";
 
 export function otherData(): StoreError {
   return mismatch(`has other data than most members. ${KEEP}. Until then, the member does not start`);

@@ -6,12 +6,12 @@
 import { equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";
-import type { Machine, MachineLoader } from "../machine/machine.ts";
 import type { World } from "../platform/world.ts";
 import { encodeConfState } from "../raft/codec.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Ready } from "../raft/ready.ts";
+import type { Machine, MachineLoader } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";
 import type { PeerMesh } from "../transport/peers.ts";

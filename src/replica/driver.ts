@@ -16,7 +16,6 @@ import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
 import type { MemberId, Term } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
-import { encodeEntry, GROUP_REQUESTS_MAX, mayShare } from "../machine/entry-codec.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { decodeMessage, writeMessage } from "../raft/codec.ts";
@@ -24,12 +23,13 @@ import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
+import { encodeEntry, GROUP_REQUESTS_MAX, mayShare } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
+import { TriedWait } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
 import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
-import { TriedWait } from "./tried-wait.ts";
 
 /**
  * When the connection to the leader ends, a member asks for pre-votes this many times. After that, it waits for its

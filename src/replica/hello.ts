@@ -14,7 +14,7 @@ export interface Hello {
   readonly holdsData: boolean;
   /** Members that the sender has seen with data. */
   readonly noted: readonly MemberId[];
-  /** The id from the log (docs/decisions/0030). `NO_CLUSTER` until the sender has applied the log's first entry. */
+  /** The id from the log (docs/internals/decisions/0030). `NO_CLUSTER` until the sender has applied the log's first entry. */
   readonly clusterId: ClusterId;
 }
 

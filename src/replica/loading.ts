@@ -1,12 +1,12 @@
 /** Loads a member's state machine and Raft configuration from its state database. */
 import { StoreError } from "../base/errors.ts";
-import { type Budget, runSlice } from "../kv/slices.ts";
-import { type Machine, MachineLoader } from "../machine/machine.ts";
-import { KEY_SPACE } from "../machine/state-store.ts";
+import { type Budget, runSlice } from "../kv/time-slicing.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import { decodeConfState } from "../raft/codec.ts";
 import type { ConfState } from "../raft/membership-types.ts";
+import { type Machine, MachineLoader } from "../state-machine/state-machine.ts";
+import { KEY_SPACE } from "../state-machine/state-store.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 
 /** The key of the Raft configuration at the applied index. */

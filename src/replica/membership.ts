@@ -5,7 +5,6 @@
  */
 import { StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
-import type { Machine } from "../machine/machine.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { encodeConfState } from "../raft/codec.ts";
@@ -13,6 +12,7 @@ import type { Entry } from "../raft/entry.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import { membersOf } from "../raft/progress.ts";
 import type { Raft } from "../raft/raft.ts";
+import type { Machine } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import { parseReachableAddress } from "../transport/address.ts";
 import type { PeerMesh } from "../transport/peers.ts";

@@ -1,8 +1,9 @@
 /** Opens or creates a member's directory, and loads its state machine. */
-import { type Machine, memberRecords } from "../machine/machine.ts";
+
 import type { OwnedClock } from "../platform/clock.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { encodeConfState } from "../raft/codec.ts";
+import { type Machine, memberRecords } from "../state-machine/state-machine.ts";
 import { createDataDir, type DataDir, openDataDir, probeDataDir } from "../storage/data-dir.ts";
 import { initialStateOf, OTHER_DATA, otherData, requireOwn, withWayBack } from "./bootstrap.ts";
 import { checkBootstrap } from "./bootstrap-check.ts";

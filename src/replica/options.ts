@@ -1,5 +1,5 @@
 import type { ClusterId, MemberId } from "../base/ids.ts";
-import { aboveZero, count, type Fields, listOf, object, oneOf, positive, type Shape, text } from "../base/shapes.ts";
+import { aboveZero, count, type Fields, listOf, object, oneOf, positive, type Shape, text } from "../base/validate.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { Network } from "../transport/network.ts";

@@ -17,13 +17,13 @@ import type { Waiter } from "../base/deferred.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
-import type { Envelope } from "../machine/command.ts";
-import type { Sealed } from "../machine/entry-codec.ts";
-import type { Applied } from "../machine/machine.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { DropReason } from "../raft/message.ts";
-import { firstRef } from "./refs.ts";
+import type { Envelope } from "../state-machine/command.ts";
+import type { Sealed } from "../state-machine/entry-codec.ts";
+import type { Applied } from "../state-machine/state-machine.ts";
+import { firstRef } from "./request-ids.ts";
 
 export interface Proposal {
   readonly ref: number;

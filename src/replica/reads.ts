@@ -5,7 +5,7 @@
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex } from "../base/ids.ts";
-import { firstRef } from "./refs.ts";
+import { firstRef } from "./request-ids.ts";
 
 /** Returns true if the entries up to `index` that are not applied yet cannot change the answer of this read. */
 type Overtakes = (index: LogIndex) => boolean;

@@ -20,9 +20,6 @@ import {
   type Term,
 } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
-import type { Command, Envelope, MembershipCommand } from "../machine/command.ts";
-import { encodeEnvelope, GROUP_BYTES_MAX, sealEnvelope } from "../machine/entry-codec.ts";
-import type { Applied, Machine } from "../machine/machine.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { OperationId } from "../protocol/channel.ts";
 import { THE_MEMBER } from "../protocol/identity.ts";
@@ -32,6 +29,9 @@ import type { MembersResult, Result, ResultOf } from "../protocol/responses.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import { Raft, type RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
+import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
+import { encodeEnvelope, GROUP_BYTES_MAX, sealEnvelope } from "../state-machine/entry-codec.ts";
+import type { Applied, Machine } from "../state-machine/state-machine.ts";
 import type { DataDir } from "../storage/data-dir.ts";
 import { installingSnapshot, type StateBackend, type StateSnapshot } from "../storage/state-backend.ts";
 import { PeerMesh, type PeerMeshOptions } from "../transport/peers.ts";
@@ -40,21 +40,21 @@ import { OTHER_DATA, otherData, randomId, withWayBack } from "./bootstrap.ts";
 import { tellMembers } from "./bootstrap-check.ts";
 import { CatchUp } from "./catch-up.ts";
 import { CompactionRunner } from "./compaction-runner.ts";
-import { Departure } from "./departure.ts";
 import { bestSuccessor, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
 import { decodeHello, encodeHello, isNew, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
+import type { Part, ReplicaMetrics, Timings } from "./observer.ts";
 import { type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
-import type { Part, ReplicaMetrics, Timings } from "./parts.ts";
-import { PEER_CALL, PeerCalls } from "./peer-calls.ts";
+import { PEER_CALL, PeerCalls } from "./peer-rpc.ts";
 import { PeerVersions } from "./peer-versions.ts";
+import { Revokes } from "./pending-revokes.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
-import { Revokes } from "./revokes.ts";
+import { SpaceKeeper } from "./reclaimer.ts";
+import { Departure } from "./removal.ts";
 import { SecondClusterGuard } from "./second-cluster.ts";
-import { SpaceKeeper } from "./space-keeper.ts";
 
 /** etcd refuses new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;

@@ -4,7 +4,9 @@
  */
 import { badConfig, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
-import { memberRecords } from "../machine/machine.ts";
+import type { World } from "../platform/world.ts";
+import { NOBODY } from "../protocol/identity.ts";
+import { encodeConfState } from "../raft/codec.ts";
 import {
   CLUSTER_KEY,
   decodeLease,
@@ -13,12 +15,10 @@ import {
   encodeMeta,
   META_KEY as MACHINE_KEY,
   type MachineMeta,
-} from "../machine/records.ts";
-import { StateHash } from "../machine/state-hash.ts";
-import { KEY_SPACE } from "../machine/state-store.ts";
-import type { World } from "../platform/world.ts";
-import { NOBODY } from "../protocol/identity.ts";
-import { encodeConfState } from "../raft/codec.ts";
+} from "../state-machine/records.ts";
+import { StateHash } from "../state-machine/state-hash.ts";
+import { memberRecords } from "../state-machine/state-machine.ts";
+import { KEY_SPACE } from "../state-machine/state-store.ts";
 import { clearCreation, createDataDir, leftoversOfCreation, probeDataDir } from "../storage/data-dir.ts";
 import { inspectSnapshot, readSnapshotFile, type SnapshotSummary } from "../storage/snapshot-file.ts";
 import type { StateRecord } from "../storage/state-backend.ts";

@@ -5,11 +5,11 @@
  */
 import { StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
-import type { Machine } from "../machine/machine.ts";
 import { type Clock, sleep } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import type { SoftState } from "../raft/ready.ts";
+import type { Machine } from "../state-machine/state-machine.ts";
 import type { Peer } from "../transport/handshake.ts";
 
 /** The name of a directory in the data directory. It exists if the member has stopped for this reason. */
@@ -80,6 +80,6 @@ function secondCluster(name: string, peer: MemberId): StoreError {
     `quorate: this member is alone, but member ${formatId(peer)} expects a member of its own cluster at this address. ` +
     "This member stops, because it may be a second cluster that has lost the data of the first. " +
     `If so, run \`quorate member replace ${name}\` on the first cluster, and join it with an empty directory. ` +
-    "Otherwise stop the other member, or correct its addresses (docs/trouble.md#a-second-cluster)";
+    "Otherwise stop the other member, or correct its addresses (docs/operations/troubleshooting.md#a-second-cluster)";
   return new StoreError("CLUSTER_MISMATCH", { message, details: { peer: formatId(peer) } });
 }

@@ -6,13 +6,13 @@
 
 import { isError, StoreError } from "../base/errors.ts";
 import { formatId, type LogIndex, type MemberId, type Term } from "../base/ids.ts";
-import type { MachineLoader } from "../machine/machine.ts";
 import { type Clock, patience, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { World } from "../platform/world.ts";
 import { isMember } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
+import type { MachineLoader } from "../state-machine/state-machine.ts";
 import { SnapshotReceiver } from "../storage/snapshot-stream.ts";
 import type { StateBackend, StateSnapshot } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";

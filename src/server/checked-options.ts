@@ -1,7 +1,7 @@
 import { badConfig } from "../base/errors.ts";
-import { check, object } from "../base/shapes.ts";
-import { parseRetention } from "./keepers/compactor.ts";
-import { quotaOf } from "./keepers/quota.ts";
+import { check, object } from "../base/validate.ts";
+import { parseRetention } from "./background/compactor.ts";
+import { quotaOf } from "./background/quota.ts";
 import { DEFAULTS, SERVER_FIELDS, type ServerOptions } from "./options.ts";
 
 export type CheckedOptions = ServerOptions & typeof DEFAULTS;

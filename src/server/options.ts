@@ -1,5 +1,5 @@
-import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape, text } from "../base/shapes.ts";
-import type { PageMode } from "../protocol/kinds.ts";
+import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape, text } from "../base/validate.ts";
+import type { PageMode } from "../protocol/request-table.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 

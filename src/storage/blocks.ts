@@ -1,5 +1,5 @@
 /**
- * Stores consecutive revisions of keys together in one LevelDB record, a *block* (docs/decisions/0022). Each LevelDB
+ * Stores consecutive revisions of keys together in one LevelDB record, a *block* (docs/internals/decisions/0022). Each LevelDB
  * record costs time, and its length hardly matters.
  *
  *    block  key    the key of its first revision | `BY_MAIN` or `BY_SUB`, perhaps plus `REFERS`: 1 byte
@@ -14,10 +14,10 @@
  */
 import { get32, put32, toByteString } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { tooNew } from "./damage.ts";
+import { tooNew } from "./corruption.ts";
+import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { putRevisionKey, revisionKey } from "./revision-list.ts";
 import { RECORD_CRC_BYTES, roomyRecord, sealInPlace } from "./state-record.ts";
-import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./tally.ts";
 
 /** The key space of notes. It sorts before the revisions, so that a scan reads the note before its block. */
 const NOTE_SPACE = 0x00;
@@ -32,7 +32,7 @@ export const LONG_RECORD: number = BLOCK_BYTES / 4;
 const FEW = 4;
 /** Stands in place of the length of a revision that was removed from its block. */
 const GONE = 0xffff_ffff;
-/** Added to the length of a revision if its record ends with the place of its value (values.ts), not with the value. */
+/** Added to the length of a revision if its record ends with the place of its value (value-log.ts), not with the value. */
 const APART = 0x8000_0000;
 
 /** Whether the value of this revision is stored outside the database. `record` is from a block. */

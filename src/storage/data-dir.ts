@@ -9,8 +9,11 @@ import type { Clock } from "../platform/clock.ts";
 import type { Disk, DiskLock } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { ConfState } from "../raft/membership-types.ts";
-import { asDamage, stateCorrupt, walCorrupt } from "./damage.ts";
-import { encodeRecord, type MemberIdentity, recordKey } from "./record.ts";
+import { asDamage, stateCorrupt, walCorrupt } from "./corruption.ts";
+import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
+import { Values } from "./value-log.ts";
+import { neededFrom, type Recovered, recoverWal, Wal } from "./wal.ts";
+import { encodeRecord, type MemberIdentity, recordKey } from "./wal-record.ts";
 import {
   clearLeftovers,
   makeSegment,
@@ -18,14 +21,11 @@ import {
   SEGMENT_BYTES,
   Segments,
   type SegmentsOptions,
-} from "./segments.ts";
-import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
-import { Tail } from "./tail.ts";
-import { Values } from "./values.ts";
-import { neededFrom, type Recovered, recoverWal, Wal } from "./wal.ts";
+} from "./wal-segments.ts";
+import { Tail } from "./wal-tail.ts";
 
-export type { MemberIdentity } from "./record.ts";
 export type { Recovered } from "./wal.ts";
+export type { MemberIdentity } from "./wal-record.ts";
 
 const WAL = "wal";
 const TAIL = "tail";

@@ -4,8 +4,8 @@
  */
 import { fail } from "../base/assert.ts";
 import { get32, put32, toByteString, writeCounter } from "../base/bytes.ts";
-import type { RevisionRecord } from "../base/long-record.ts";
-import { REVISION_KEY_BYTES, REVISION_SPACE } from "./tally.ts";
+import type { RevisionRecord } from "../base/large-record.ts";
+import { REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 
 export class RevisionList {
   readonly #mains: number[] = [];

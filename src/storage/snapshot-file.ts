@@ -1,5 +1,5 @@
 /**
- * A snapshot as a file, for backups (docs/file-format.md):
+ * A snapshot as a file, for backups (docs/internals/file-format.md):
  *
  *    "QSNAP\r\n\x1a" | frames | fewer than 512 zeros | SHA-256 of everything before it
  *
@@ -31,7 +31,7 @@ import {
   term,
 } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { tooNew } from "./damage.ts";
+import { tooNew } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
 

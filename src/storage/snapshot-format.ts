@@ -1,6 +1,6 @@
 /**
  * A state as a stream of chunks of at most 64 KiB. Each chunk has a checksum, the number of the stream (`session`) and
- * its offset (N13, docs/file-format.md). The chunks have all records of the state database. The last record describes
+ * its offset (N13, docs/internals/file-format.md). The chunks have all records of the state database. The last record describes
  * the database itself (state-meta.ts). The last chunk has the length and the checksum of the whole stream.
  */
 import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
@@ -8,12 +8,12 @@ import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isApart, Unpacker } from "./blocks.ts";
-import { asDamage, stateCorrupt, tooNew } from "./damage.ts";
+import { asDamage, stateCorrupt, tooNew } from "./corruption.ts";
+import { Tally } from "./keyspace-checksum.ts";
 import { readAhead } from "./read-ahead.ts";
 import { revisionKey } from "./revision-list.ts";
 import { damagedRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
 import { openRecord, sealInPlace } from "./state-record.ts";
-import { Tally } from "./tally.ts";
 
 const CHUNK_VERSION = 1;
 export const CHUNK_BYTES: number = 64 << 10;
@@ -70,7 +70,7 @@ export function badStream(what: string): StoreError {
 export const RECORD_HEAD_BYTES = 8;
 
 /**
- * With `isShort`, the record has a reference to its value (values.ts) instead of the value. The value and the checksum
+ * With `isShort`, the record has a reference to its value (value-log.ts) instead of the value. The value and the checksum
  * are added when the record is sent.
  */
 type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, isShort?: boolean];

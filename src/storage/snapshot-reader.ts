@@ -5,10 +5,10 @@
 import { compareBytes, concatBytes, EMPTY, viewOf } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
+import { BLOCK_KEY_BYTES, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
 import { badStream, decodeChunk, RECORD_HEAD_BYTES } from "./snapshot-format.ts";
 import { decodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { openRecord } from "./state-record.ts";
-import { BLOCK_KEY_BYTES, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./tally.ts";
 
 /** No key or value can be as long as this. */
 const PART_BYTES_MAX = 1 << 28;

@@ -9,14 +9,14 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { Blocks, Packer, Unpacker } from "./blocks.ts";
+import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
+import { Space } from "./reclaim.ts";
 import { putRevisionKey } from "./revision-list.ts";
 import { badStream } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
-import { Space } from "./space.ts";
 import { generationsInUse, StateBackend, statePath } from "./state-backend.ts";
 import { encodeMeta, META_KEY } from "./state-meta.ts";
 import { RECORD_CRC_BYTES } from "./state-record.ts";
-import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./tally.ts";
 
 /** The bytes of one write. */
 const BATCH_BYTES = 1 << 20;

@@ -19,12 +19,14 @@ import { fail } from "../base/assert.ts";
 import { equalBytes, fromByteString, get32, LONG_VALUE, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
-import { bytesOf, LongRecord, type RevisionRecord, releaseEntries } from "../base/long-record.ts";
+import { bytesOf, LongRecord, type RevisionRecord, releaseEntries } from "../base/large-record.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseSnapshot, DatabaseWriter, Disk } from "../platform/disk.ts";
 import { type Block, Blocks, eachPlace, isApart, LONG_RECORD, Packer, recordIn, Unpacker } from "./blocks.ts";
-import { asDamage, stateCorrupt } from "./damage.ts";
+import { asDamage, stateCorrupt } from "./corruption.ts";
+import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
 import { firstPair, readAhead } from "./read-ahead.ts";
+import { Space } from "./reclaim.ts";
 import {
   nameOfRevision,
   putRevisionKey,
@@ -34,12 +36,17 @@ import {
   revisionName,
 } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
-import { Space } from "./space.ts";
 import { damagedRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { openRecord, RECORD_CRC_BYTES, roomyRecord, sealInPlace, sealRecord } from "./state-record.ts";
-import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./tally.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
-import { POINTER_BYTES, pointerIn, putPointer, type ValuePointer, type ValueSegment, type Values } from "./values.ts";
+import {
+  POINTER_BYTES,
+  pointerIn,
+  putPointer,
+  type ValuePointer,
+  type ValueSegment,
+  type Values,
+} from "./value-log.ts";
 
 /** Memory for values that may be read again. */
 const CACHE_BYTES = 16 << 20;

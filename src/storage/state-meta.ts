@@ -3,9 +3,9 @@ import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type Term, term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { stateCorrupt, tooNew } from "./damage.ts";
+import { stateCorrupt, tooNew } from "./corruption.ts";
+import { Tally } from "./keyspace-checksum.ts";
 import { openRecord, sealRecord } from "./state-record.ts";
-import { Tally } from "./tally.ts";
 
 /** Sorts after all other keys. */
 export const META_KEY: Uint8Array = Uint8Array.of(0x7f);

@@ -3,7 +3,7 @@
  * newest. If the cache is too large, it drops the oldest segment as a whole. A flush adds all its revisions as one
  * block, so values that nobody reads cost almost no work.
  */
-import type { RevisionRecord } from "../base/long-record.ts";
+import type { RevisionRecord } from "../base/large-record.ts";
 import { type RecordName, type RevisionList, revisionName } from "./revision-list.ts";
 
 /** Once the newest segment has more than this share of the budget, a new one begins. */

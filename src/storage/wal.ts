@@ -1,7 +1,7 @@
 /**
- * The write-ahead log of a member. Each write to disk adds one record to the segments (segments.ts). Then the file
+ * The write-ahead log of a member. Each write to disk adds one record to the segments (wal-segments.ts). Then the file
  * `tail` gets the record's number. Entries are read from disk only at the start. While the member runs, the core has
- * them in memory. But the state reads its long values from the segments (values.ts).
+ * them in memory. But the state reads its long values from the segments (value-log.ts).
  *
  * An append does not wait until `tail` has its number, because that would make the put of a single caller a tenth
  * slower. It waits for the number of the record before it. So `tail` is at most one record behind.
@@ -22,8 +22,9 @@ import type { Clock } from "../platform/clock.ts";
 import type { Database } from "../platform/disk.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
 import type { HardState, PersistBatch } from "../raft/ready.ts";
-import { asDamage, tooNew, walCorrupt } from "./damage.ts";
+import { asDamage, tooNew, walCorrupt } from "./corruption.ts";
 import { firstPair } from "./read-ahead.ts";
+import type { Values } from "./value-log.ts";
 import {
   decodeRecord,
   ENTRY_HEAD_BYTES,
@@ -33,10 +34,9 @@ import {
   readRecordKey,
   recordKey,
   type WalRecord,
-} from "./record.ts";
-import type { Segments } from "./segments.ts";
-import type { Tail, TailMark } from "./tail.ts";
-import type { Values } from "./values.ts";
+} from "./wal-record.ts";
+import type { Segments } from "./wal-segments.ts";
+import type { Tail, TailMark } from "./wal-tail.ts";
 
 /** The most bytes of memory that are kept for the next record. 100 puts of 64 KiB make records of 1 to 3 MiB. */
 const ROOM_BYTES = 4 << 20;

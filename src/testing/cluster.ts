@@ -1,7 +1,7 @@
 import { type ErrorCode, isError, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId, revision as toRevision } from "../base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../base/prng.ts";
-import { check, func, having, isObject, object, positive, type Shape, shape } from "../base/shapes.ts";
+import { check, func, having, isObject, object, positive, type Shape, shape } from "../base/validate.ts";
 import { Client, type ClientOptions } from "../client/client.ts";
 import { sleep } from "../platform/clock.ts";
 import { type Logger, silent } from "../platform/log.ts";

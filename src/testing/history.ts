@@ -1,5 +1,5 @@
 /**
- * The requests of clients and their answers, as JSON Lines (docs/history-format.md):
+ * The requests of clients and their answers, as JSON Lines (docs/reference/history-format.md):
  *
  *   {"type":"invoke","time":12.5,"process":1,"op":7,"request":{"kind":"put","key":"a","value":"7"}}
  *   {"type":"ok","time":14,"process":1,"op":7,"result":{"kind":"put","member":"8e9e","revision":5}}
@@ -153,7 +153,7 @@ export class History<Other extends { readonly type: string } = never> {
     return operationsOf(this.records);
   }
 
-  /** The history as a file (docs/history-format.md). */
+  /** The history as a file (docs/reference/history-format.md). */
   toJsonLines(): string {
     return this.records.map((record) => `${JSON.stringify(record)}\n`).join("");
   }

@@ -1,16 +1,16 @@
 /// <reference types="node" preserve="true" />
 /**
  * `quorate/testing`: clusters with simulated faults, and checks of what a program did there. quorate's own tests build on
- * them: test/fault-runs. Like `quorate`, this brings Node's types along.
+ * them: test/robustness/framework. Like `quorate`, this brings Node's types along.
  */
 
-// --- Simulated clusters: docs/testing.md ---
+// --- Simulated clusters: docs/guide/testing.md ---
 
 export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
 export type { VirtualClock } from "./virtual-clock.ts";
 export { type Host, type Power, SimulatedWorld, type WorldOptions } from "./world.ts";
 
-// --- Faults: docs/testing.md ---
+// --- Faults: docs/guide/testing.md ---
 
 export {
   type CustomFault,
@@ -22,7 +22,7 @@ export {
   type NemesisOptions,
 } from "./nemesis.ts";
 
-// --- Histories: docs/history-format.md ---
+// --- Histories: docs/reference/history-format.md ---
 
 export {
   type FaultEvent,
@@ -38,7 +38,7 @@ export {
   type Operation,
 } from "./history.ts";
 
-// --- Checkers: docs/testing.md ---
+// --- Checkers: docs/guide/testing.md ---
 
 export {
   type Contention,

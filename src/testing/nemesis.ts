@@ -16,7 +16,7 @@ import {
   type Shape,
   shape,
   text,
-} from "../base/shapes.ts";
+} from "../base/validate.ts";
 import { type Clock, sleep } from "../platform/clock.ts";
 import type { FaultEvent } from "./history.ts";
 import type { Power } from "./world.ts";

@@ -7,7 +7,7 @@ import { encodeUtf8, toHex } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
 import { prng, type RandomSource } from "../base/prng.ts";
-import { check, flag, integer, object, type Shape, shape } from "../base/shapes.ts";
+import { check, flag, integer, object, type Shape, shape } from "../base/validate.ts";
 import { sleep } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
@@ -16,7 +16,7 @@ import { MemoryDisk } from "../platform/memory-disk.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
 import { PASSWORDS_WAITING_MAX, type Passwords } from "../platform/passwords.ts";
 import type { Random } from "../platform/random.ts";
-import type { HttpExchange } from "../transport/exchange.ts";
+import type { HttpExchange } from "../transport/http-exchange.ts";
 import { MemoryNetwork } from "../transport/memory.ts";
 import type { Connection, Network } from "../transport/network.ts";
 import { guardDisk } from "./process-disk.ts";
@@ -111,7 +111,7 @@ export class SimulatedWorld {
 
   /**
    * Runs each event in an immediate of its own. Between two immediates, Node.js runs all promise callbacks. So an event
-   * is complete before the next one begins (docs/decisions/0010).
+   * is complete before the next one begins (docs/internals/decisions/0010).
    */
   #run(wanted: () => boolean, take: () => void = () => void this.#take()): Promise<void> {
     return new Promise((resolve, reject) => {

@@ -43,10 +43,10 @@ import {
   readLeader,
   WINDOW_BYTES_MAX,
 } from "./client-wire.ts";
+import { currentLogin, foreignToken } from "./credentials.ts";
 import { decodeFrame, MESSAGE_OVERHEAD } from "./frame.ts";
 import { Arriving, type Connection } from "./network.ts";
-import { currentLogin, foreignToken } from "./secrets.ts";
-import { WaitingCalls } from "./waiting-calls.ts";
+import { WaitingCalls } from "./pending-calls.ts";
 
 export interface ChannelOptions {
   readonly clock: Clock;

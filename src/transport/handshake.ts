@@ -1,5 +1,5 @@
 /**
- * The handshake of two members (section 6 of docs/reference/design.md, raft-notes G3). The dialling side proves first
+ * The handshake of two members (section 6 of docs/internals/spec/design.md, raft-notes G3). The dialling side proves first
  * that it knows the secret. So a stranger who dials gets nothing from which to guess the secret:
  *
  *   dialling                                              accepting
@@ -335,7 +335,7 @@ export class Handshake {
     // which a WebSocket can close.
     const cluster = `${formatId(ours)}, not ${formatId(theirs)}`;
     return new StoreError("CLUSTER_MISMATCH", {
-      message: `member ${formatId(this.#o.self.id)} is of cluster ${cluster} (docs/backup.md#restore)`,
+      message: `member ${formatId(this.#o.self.id)} is of cluster ${cluster} (docs/operations/backup-and-restore.md#restore)`,
     });
   }
 

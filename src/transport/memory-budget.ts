@@ -1,5 +1,5 @@
 /**
- * One memory budget for all client connections of a member (docs/limits.md). Each connection has an account, and
+ * One memory budget for all client connections of a member (docs/reference/limits.md). Each connection has an account, and
  * whatever keeps memory for a connection charges that account. The numbers are estimates.
  *
  * - Above three quarters of the limit, new requests are rejected, except on connections that hold little.

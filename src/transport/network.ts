@@ -3,7 +3,7 @@
  * connection delivers frames in order or ends.
  */
 
-import type { HttpExchange } from "./exchange.ts";
+import type { HttpExchange } from "./http-exchange.ts";
 import type { MemoryAccount, MemoryBudget } from "./memory-budget.ts";
 
 /**

@@ -9,7 +9,7 @@ import { formatId, type MemberId, memberId } from "../base/ids.ts";
 import { type Clock, patience, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
-import { Arrivals } from "./arrivals.ts";
+import { Arrivals } from "./dedup-window.ts";
 import { decodeFrame, encodeFrame, MESSAGE_OVERHEAD } from "./frame.ts";
 import {
   HANDSHAKE_BYTES_MAX,
@@ -21,7 +21,7 @@ import {
   type Purpose,
 } from "./handshake.ts";
 import { Arriving, type Connection, type Listener, type Network } from "./network.ts";
-import { RefusalLog } from "./refusals.ts";
+import { RefusalLog } from "./rejection-log.ts";
 
 export interface PeerMeshOptions {
   readonly network: Network;

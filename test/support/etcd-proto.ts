@@ -1,4 +1,4 @@
-/** etcd's messages by protobufjs: the opposite side of src/etcd in tests. */
+/** etcd's messages by protobufjs: the opposite side of src/protocol/etcd in tests. */
 import { readFileSync } from "node:fs";
 import protobuf from "protobufjs";
 

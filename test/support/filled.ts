@@ -7,19 +7,19 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { NO_LEASE, revision } from "../../src/base/ids.ts";
-import { memberRecords } from "../../src/machine/machine.ts";
-import { encodeMeta, encodePut, META_KEY } from "../../src/machine/records.ts";
-import { KEY_SPACE } from "../../src/machine/state-store.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
 import { initialStateOf } from "../../src/replica/bootstrap.ts";
 import { DEFAULT_TOKEN, type StaticMember } from "../../src/replica/options.ts";
+import { encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
+import { memberRecords } from "../../src/state-machine/state-machine.ts";
+import { KEY_SPACE } from "../../src/state-machine/state-store.ts";
 import { createDataDir } from "../../src/storage/data-dir.ts";
 import { revisionKey } from "../../src/storage/revision-list.ts";
 import { type StateRecord, statePath } from "../../src/storage/state-backend.ts";
-import { endTogether } from "../clients/cluster.ts";
 import { built } from "./build.ts";
+import { endTogether } from "./etcd-cluster.ts";
 
 /** As one transaction would have put them. */
 const AT = revision(2);

@@ -5,8 +5,8 @@
 
 import type { HostClock } from "../../src/testing/virtual-clock.ts";
 import type { SimulatedWorld } from "../../src/testing/world.ts";
-import type { HttpCall, HttpCaller } from "../../src/transport/caller.ts";
-import type { Headers } from "../../src/transport/exchange.ts";
+import type { HttpCall, HttpCaller } from "../../src/transport/http-client.ts";
+import type { Headers } from "../../src/transport/http-exchange.ts";
 import { type MemoryCall, requestIn } from "./memory-exchange.ts";
 
 const HEADERS = { "content-type": "application/grpc", te: "trailers" };

@@ -3,7 +3,7 @@
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Clock } from "../../src/platform/clock.ts";
 import type { SimulatedWorld } from "../../src/testing/world.ts";
-import type { Headers, HttpExchange, HttpRequest } from "../../src/transport/exchange.ts";
+import type { Headers, HttpExchange, HttpRequest } from "../../src/transport/http-exchange.ts";
 import { type MemoryAccount, unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { BACKLOG_BYTES_MAX, type Connection } from "../../src/transport/network.ts";
 

@@ -1,7 +1,7 @@
 /** The etcd that tests of quorate's own client run on: one of the releases that it works with. */
 import { spawnSync } from "node:child_process";
 import { delimiter, join } from "node:path";
-import { buildEtcd, Unreachable } from "../clients/programs.ts";
+import { buildEtcd, Unreachable } from "./etcd-programs.ts";
 
 /**
  * `ETCD_BIN`, or the first in PATH that is 3.5 or newer. With `QUORATE_BUILD_ETCD=1` it is etcd 3.7.4, which Go builds: on two cores that

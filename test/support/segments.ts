@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { Node } from "../../src/index.ts";
-import { SEGMENT_BYTES } from "../../src/storage/segments.ts";
+import { SEGMENT_BYTES } from "../../src/storage/wal-segments.ts";
 
 const VALUE_BYTES = 1 << 20;
 /** Only ends a hang. */

@@ -1,6 +1,6 @@
 /** Clients in a simulated world that speak quorate's protocol or etcd's. */
 import type { Client } from "../../src/client/client.ts";
-import { openEtcdChannel } from "../../src/etcd/client/channel.ts";
+import { openEtcdChannel } from "../../src/client/etcd/channel.ts";
 import { silent } from "../../src/platform/log.ts";
 import type { Credentials } from "../../src/protocol/identity.ts";
 import { MAX_FRAME_BYTES, simulatedClient as plainClient } from "../../src/testing/cluster.ts";

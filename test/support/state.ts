@@ -3,15 +3,11 @@
 import { crc32 } from "node:zlib";
 import { StoreError } from "../../src/base/errors.ts";
 import { logIndex, memberId, term } from "../../src/base/ids.ts";
-import { bytesOf, type RevisionRecord } from "../../src/base/long-record.ts";
-import { checkKey, checkPut, checkRange, checkTxn } from "../../src/kv/check.ts";
-import type { Command, Envelope } from "../../src/machine/command.ts";
-import { encodeEnvelope } from "../../src/machine/entry-codec.ts";
-import { type Applied, type Machine, MachineLoader, type SlicedRead } from "../../src/machine/machine.ts";
-import { HEADROOM, type StateStore } from "../../src/machine/state-store.ts";
+import { bytesOf, type RevisionRecord } from "../../src/base/large-record.ts";
+import { checkKey, checkPut, checkRange, checkTxn } from "../../src/kv/validate.ts";
 import type { OperationId } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
-import { isReadOnlyTxn } from "../../src/protocol/kinds.ts";
+import { isReadOnlyTxn } from "../../src/protocol/request-table.ts";
 import type {
   Compare,
   DeleteRangeRequest,
@@ -22,6 +18,10 @@ import type {
 } from "../../src/protocol/requests.ts";
 import type { Result } from "../../src/protocol/responses.ts";
 import { DEFAULTS } from "../../src/server/options.ts";
+import type { Command, Envelope } from "../../src/state-machine/command.ts";
+import { encodeEnvelope } from "../../src/state-machine/entry-codec.ts";
+import { type Applied, type Machine, MachineLoader, type SlicedRead } from "../../src/state-machine/state-machine.ts";
+import { HEADROOM, type StateStore } from "../../src/state-machine/state-store.ts";
 import { revisionKey } from "../../src/storage/revision-list.ts";
 import { roomyRecord } from "../../src/storage/state-record.ts";
 

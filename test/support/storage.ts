@@ -2,15 +2,15 @@
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, term } from "../../src/base/ids.ts";
-import { bytesOf, type RevisionRecord } from "../../src/base/long-record.ts";
+import { bytesOf, type RevisionRecord } from "../../src/base/large-record.ts";
 import type { Checksum } from "../../src/platform/checksum.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { ConfState } from "../../src/raft/membership-types.ts";
 import type { HardState } from "../../src/raft/ready.ts";
-import type { MemberIdentity } from "../../src/storage/record.ts";
 import type { StateBackend } from "../../src/storage/state-backend.ts";
 import { RECORD_CRC_BYTES, roomyRecord } from "../../src/storage/state-record.ts";
 import type { WalBatch } from "../../src/storage/wal.ts";
+import type { MemberIdentity } from "../../src/storage/wal-record.ts";
 
 export const checksum: Checksum = (bytes, previous = 0) => crc32(bytes, previous);
 export const identity: MemberIdentity = { memberId: memberId(0xa1n), clusterId: clusterId(0xc1n), incarnation: 0 };

@@ -1,15 +1,8 @@
 /** `quorate lease`: creates, renews, shows and revokes leases. */
-import { formatId, type LeaseId, leaseId } from "../../base/ids.ts";
+import { formatId, type LeaseId } from "../../base/ids.ts";
 import { Ended, EXIT, fail } from "../exit.ts";
 import { ask, type Globals, print, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
-
-/** Reads a lease id in hexadecimal, as etcdctl writes it. */
-export function parseLease(text: string): LeaseId {
-  if (!/^(0x)?[0-9A-Fa-f]{1,16}$/.test(text)) {
-    fail("badArguments", `bad lease ID (${text}), expecting ID in hexadecimal`);
-  }
-  return leaseId(BigInt.asIntN(64, BigInt(text.startsWith("0x") ? text : `0x${text}`)));
-}
+import { parseLease } from "../operations.ts";
 
 const ID = "hexadecimal, as `lease grant` prints it";
 

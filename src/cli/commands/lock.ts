@@ -17,7 +17,7 @@ export function registerLock(program: QuorateCommand): void {
     .run(async (globals, name: string, words: readonly string[], options: { readonly ttl: number }) => {
       // With an unset variable, `quorate lock $NAME -- command` has no name. Do not take the command for the name.
       if (1 + words.length === afterDashes().length) fail("badArguments", "a lock needs a name before --");
-      const { holdLock } = await import("../holding.ts");
+      const { holdLock } = await import("../hold-lock.ts");
       await holdLock(globals, name, words, options.ttl);
     });
 }

@@ -35,7 +35,7 @@ certificates and the user through that port.`,
             },
           );
         };
-        const { servePage } = await import("../../page/node/page-proxy.ts");
+        const { servePage } = await import("../ui/proxy.ts");
         const login = { username, password, token };
         const listener = await servePage({ endpoints, tls, port, dialTimeoutMs, login, tokenOf });
         process.stdout.write(`${listener.url.replace("ws:", "http:")}/ui/\n`);

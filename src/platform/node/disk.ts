@@ -2,7 +2,7 @@
  * LevelDB databases and small files below one directory.
  *
  * While a database is open, LevelDB begins new log files without syncing their directory. Their names survive a power
- * cut only where the first fsync of a file also keeps its name: on Linux, on ext4, xfs and btrfs (docs/platforms.md).
+ * cut only where the first fsync of a file also keeps its name: on Linux, on ext4, xfs and btrfs (docs/operations/platforms.md).
  */
 
 import { close, constants, fdatasync, fstat, fsync, ftruncate, open, read, write } from "node:fs";
@@ -710,7 +710,7 @@ export class NodeDisk implements Disk {
     if (isWindows) return;
     if (process.platform === "darwin") {
       const risk =
-        "on macOS, fsync does not flush the drive's cache: after a power cut acknowledged writes may be missing (docs/platforms.md)";
+        "on macOS, fsync does not flush the drive's cache: after a power cut acknowledged writes may be missing (docs/operations/platforms.md)";
       this.#log.warn({ path: this.#root }, risk);
       return;
     }
@@ -723,7 +723,7 @@ export class NodeDisk implements Disk {
     if (found === undefined || isTrustedFileSystem(found.type)) return;
     this.#log.warn(
       { path: this.#root, type: `0x${found.type.toString(16)}` },
-      "the data directory is not on ext4, xfs or btrfs: after a power cut acknowledged writes may be missing (docs/platforms.md)",
+      "the data directory is not on ext4, xfs or btrfs: after a power cut acknowledged writes may be missing (docs/operations/platforms.md)",
     );
   }
 

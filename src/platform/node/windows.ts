@@ -1,4 +1,4 @@
-/** What differs on Windows. docs/platforms.md has the consequences for users. */
+/** What differs on Windows. docs/operations/platforms.md has the consequences for users. */
 import { setTimeout } from "./real-time.ts";
 
 export const isWindows: boolean = process.platform === "win32";

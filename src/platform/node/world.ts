@@ -7,9 +7,9 @@ import { nodeChecksum } from "./checksum.ts";
 import { NodeClock } from "./clock.ts";
 import { NodeDisk } from "./disk.ts";
 import { typedAnywhere } from "./own-command.ts";
-import { loadPage } from "./page.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { NodeRandom } from "./random.ts";
+import { loadPage } from "./ui-assets.ts";
 
 export interface NodeWorldOptions {
   /** The data directory. It is made with its first file. */

@@ -18,11 +18,11 @@ import {
 import { ownResult } from "../../protocol/codec.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
-import { ruleOf } from "../../protocol/kinds.ts";
+import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../protocol/responses.ts";
 import { type WireEvent, weightOf } from "../../protocol/watch.ts";
-import { WaitingCalls } from "../../transport/waiting-calls.ts";
+import { WaitingCalls } from "../../transport/pending-calls.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 

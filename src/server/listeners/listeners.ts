@@ -1,12 +1,12 @@
 /** Listens for clients. WebSockets, the web page and etcd's clients share one port. */
 
-import { EtcdListener } from "../../etcd/server/etcd-listener.ts";
-import { PageDoor, type PageOptions } from "../../page/server/page.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { webSocketUrl } from "../../protocol/urls.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Network } from "../../transport/network.ts";
+import { EtcdListener } from "../etcd/listener.ts";
 import type { Service } from "../service.ts";
+import { PageDoor, type PageOptions } from "./ui.ts";
 import { ClientListener } from "./websocket.ts";
 
 /** Without `listenClientUrl` the member serves only its own process. */

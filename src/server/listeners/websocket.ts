@@ -6,7 +6,6 @@
 import { decodeUtf8, get32 } from "../../base/bytes.ts";
 import type { Waiter } from "../../base/deferred.ts";
 import { isError, messageOf, StoreError } from "../../base/errors.ts";
-import type { PageDoor, PageGuard } from "../../page/server/page.ts";
 import type { Timer } from "../../platform/clock.ts";
 import {
   decodeClientHello,
@@ -20,7 +19,7 @@ import {
   type Stamp,
 } from "../../protocol/codec.ts";
 import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
-import { ruleOf } from "../../protocol/kinds.ts";
+import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { WatchRequest } from "../../protocol/watch.ts";
@@ -39,14 +38,15 @@ import {
   WINDOW_BYTES_MAX,
   writeLeader,
 } from "../../transport/client-wire.ts";
-import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD, requestCost } from "../../transport/costs.ts";
-import type { HttpExchange } from "../../transport/exchange.ts";
 import { decodeFrame } from "../../transport/frame.ts";
+import type { HttpExchange } from "../../transport/http-exchange.ts";
 import { type MemoryAccount, type MemoryBudget, unlimitedAccount } from "../../transport/memory-budget.ts";
+import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD, requestCost } from "../../transport/memory-costs.ts";
 import type { Connection, Listener, Network } from "../../transport/network.ts";
-import { RefusalLog } from "../../transport/refusals.ts";
+import { RefusalLog } from "../../transport/rejection-log.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
+import type { PageDoor, PageGuard } from "./ui.ts";
 
 /** The part of a member that its clients' connections use. */
 export type SocketHost = Pick<

@@ -1,17 +1,17 @@
 /** Passes each request to the handler of its kind. Applies the rules for deadlines, signals, rights and learners. */
 import type { Waiter } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
-import { checkKey } from "../../kv/check.ts";
-import { AS_SENT, type Command } from "../../machine/command.ts";
+import { checkKey } from "../../kv/validate.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import type { Identity } from "../../protocol/identity.ts";
-import { ruleOf } from "../../protocol/kinds.ts";
+import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { QuotaKeeper } from "../keepers/quota.ts";
-import type { AccessGate } from "./gate.ts";
+import { AS_SENT, type Command } from "../../state-machine/command.ts";
+import type { AccessGate } from "../auth/authorizer.ts";
+import type { QuotaKeeper } from "../background/quota.ts";
 import type { Answers, Call, Handler, Handlers } from "./handlers.ts";
 
 const propose: Handler = (request) => {

@@ -4,16 +4,16 @@ import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
 import { type ErrorCode, FAILURES, malformedRequest, StoreError } from "../../base/errors.ts";
 import { type Revision, revision, type Term } from "../../base/ids.ts";
-import type { AS_SENT, Command } from "../../machine/command.ts";
-import type { Applied } from "../../machine/machine.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import { Header, type Member, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { AS_SENT, Command } from "../../state-machine/command.ts";
+import type { Applied } from "../../state-machine/state-machine.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
-import { missingMajority } from "./majority.ts";
+import { missingMajority } from "./quorum-loss.ts";
 import { ReadScheduler, type Steps } from "./read-scheduler.ts";
 
 /** Errors that a missing majority can cause. */

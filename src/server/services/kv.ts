@@ -1,12 +1,12 @@
 /** Requests for keys, with etcd's checks in etcd's order (etcd-semantics 0.1). */
 import { StoreError } from "../../base/errors.ts";
-import { checkKey, checkLevel, checkPut, checkRange, checkTxn } from "../../kv/check.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
+import { checkKey, checkLevel, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
-import { isReadOnlyTxn } from "../../protocol/kinds.ts";
 import { isOneKey } from "../../protocol/range.ts";
+import { isReadOnlyTxn } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";

@@ -2,9 +2,9 @@
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { LeaseId } from "../../base/ids.ts";
-import { runSlice, sortInSlices } from "../../kv/slices.ts";
+import { runSlice, sortInSlices } from "../../kv/time-slicing.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { LeaseKeeper } from "../keepers/leases.ts";
+import type { LeaseKeeper } from "../background/lease-expiry.ts";
 import type { Answers, Handlers } from "./handlers.ts";
 
 export interface LeaseOptions {

@@ -7,13 +7,13 @@ import { EMPTY, viewOf } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
-import { decodeMeta, META_KEY } from "../../machine/records.ts";
 import { type Clock, patience, type Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import type { SnapshotRequest } from "../../protocol/requests.ts";
 import type { SnapshotPartResult } from "../../protocol/responses.ts";
-import type { Part } from "../../replica/parts.ts";
+import type { Part } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
+import { decodeMeta, META_KEY } from "../../state-machine/records.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 

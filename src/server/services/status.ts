@@ -5,9 +5,9 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { StatusResult } from "../../protocol/responses.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
 import type { SoftState } from "../../raft/ready.ts";
-import type { Part } from "../../replica/parts.ts";
+import type { Part } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { QuotaKeeper } from "../keepers/quota.ts";
+import type { QuotaKeeper } from "../background/quota.ts";
 
 export interface ServerStatus {
   readonly id: MemberId;

@@ -4,7 +4,7 @@
  */
 
 import { concatBytes, get32 } from "../../base/bytes.ts";
-import type { HttpExchange } from "../exchange.ts";
+import type { HttpExchange } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount, unlimitedAccount } from "../memory-budget.ts";
 import { BACKLOG_BYTES_MAX } from "../network.ts";
 import {

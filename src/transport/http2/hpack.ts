@@ -1,6 +1,6 @@
 /** Header compression of HTTP/2 (RFC 7541). Malformed input throws `RangeError`. */
 import { toByteString } from "../../base/bytes.ts";
-import type { Headers } from "../exchange.ts";
+import type { Headers } from "../http-exchange.ts";
 
 /** Headers that manage a connection of HTTP/1.1. HTTP/2 forbids them. */
 export const OF_CONNECTION: ReadonlySet<string> = new Set([

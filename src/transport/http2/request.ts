@@ -1,5 +1,5 @@
 /** The fields of a request (RFC 9113, section 8). */
-import { type Headers, noHeaders } from "../exchange.ts";
+import { type Headers, noHeaders } from "../http-exchange.ts";
 import { type HeaderField, OF_CONNECTION } from "./hpack.ts";
 
 export interface RequestHead {

@@ -1,6 +1,6 @@
 /** One request and its answer over HTTP/2. */
 import { EMPTY } from "../../base/bytes.ts";
-import type { Headers, HttpExchange, HttpRequest } from "../exchange.ts";
+import type { Headers, HttpExchange, HttpRequest } from "../http-exchange.ts";
 import type { MemoryAccount } from "../memory-budget.ts";
 import { CODE } from "./frames.ts";
 

@@ -3,7 +3,7 @@ import { get as secureGet } from "node:https";
 import { onceAborted } from "../../base/abort.ts";
 import { patience } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
-import type { Http2DialOptions } from "./http2-caller.ts";
+import type { Http2DialOptions } from "./http2-client.ts";
 import { lookup } from "./lookup.ts";
 
 const clock = new NodeClock();

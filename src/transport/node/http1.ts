@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { setImmediate } from "../../platform/node/real-time.ts";
-import { type Headers, type HttpExchange, type HttpRequest, noHeaders } from "../exchange.ts";
+import { type Headers, type HttpExchange, type HttpRequest, noHeaders } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 
 /** If this many received bytes are not consumed yet, the sender has to wait. */

@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import { nextTick, setImmediate } from "../../platform/node/real-time.ts";
-import type { HttpExchange } from "../exchange.ts";
+import type { HttpExchange } from "../http-exchange.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { CODE, SLAB_BYTES } from "../http2/frames.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";

@@ -16,7 +16,7 @@ import { badConfig, FAILURES, isError, messageOf, StoreError } from "../../base/
 import { patience, type Timer } from "../../platform/clock.ts";
 import { type Logger, silent } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
-import { descriptorLimit, descriptorOf } from "../../platform/node/descriptors.ts";
+import { descriptorLimit, descriptorOf } from "../../platform/node/fd-limit.ts";
 import {
   type Address,
   closeReason,
@@ -26,7 +26,7 @@ import {
   parseListenAddress,
 } from "../address.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
-import { type HttpAnswer, type HttpExchange, sendAnswer, textAnswer } from "../exchange.ts";
+import { type HttpAnswer, type HttpExchange, sendAnswer, textAnswer } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
   BACKLOG_BYTES_MAX,
@@ -36,13 +36,13 @@ import {
   type ListenOptions,
   type Network,
 } from "../network.ts";
-import { RefusalLog } from "../refusals.ts";
+import { RefusalLog } from "../rejection-log.ts";
+import { listeningHost, reachedAt } from "./advertise-address.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
-import { listeningHost, reachedAt } from "./reached.ts";
 import { ReadThrottle } from "./read-throttle.ts";
 import type { Tls, TlsAcceptor } from "./tls.ts";
 import { insecure, tlsFaultOf } from "./tls-failure.ts";
@@ -197,7 +197,7 @@ export class WebSocketNetwork implements Network {
         const { statusCode = 0, statusMessage, headers } = response;
         const onward = headers.location === undefined ? "" : `, which sends the client on to ${headers.location}`;
         const answer = `${statusCode} ${STATUS_CODES[statusCode] ?? statusMessage}${onward}`;
-        const message = `quorate: could not connect to ${url}: a server or proxy answered ${answer} (docs/proxies.md)`;
+        const message = `quorate: could not connect to ${url}: a server or proxy answered ${answer} (docs/operations/proxies.md)`;
         reject(new StoreError("UNAVAILABLE", { message, details: { httpStatus: statusCode } }));
       });
       let stream: Socket;

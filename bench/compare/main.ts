@@ -1,0 +1,155 @@
+/**
+ * `npm run bench:compare`: quorate and etcd, three nodes each, on this machine and disk, in interleaved rounds:
+ * medians, ratios, budgets. Only ratios within one run count, for a machine's speed drifts.
+ *
+ * --only put,get    these questions alone (`--list` names them)
+ * --rounds, --seconds    of each case; of one round's load
+ * --contenders quorate,etcd    leave one out, or ask for quorate-tls, which speaks TLS on every port, or for pipe-keys
+ * --baseline DIR    another checkout's build as one more contender, in the same rounds
+ * --json FILE, --charts DIR    the same figures for machines, and as SVG
+ */
+import { writeFileSync } from "node:fs";
+import { flags } from "../../scripts/arguments.ts";
+import { built } from "../../test/support/build.ts";
+import { machineLine } from "../support/machine.ts";
+import { duration, Progress } from "../support/progress.ts";
+import { Scratch } from "../support/scratch.ts";
+import { verdicts } from "./budgets.ts";
+import { writeCharts } from "./charts.ts";
+import type { Contender } from "./cluster.ts";
+import { young } from "./cold-start.ts";
+import { Comparison, type Question, type Sizes } from "./comparison.ts";
+import { embedded } from "./embedded.ts";
+import { etcd } from "./etcd.ts";
+import { failOver } from "./fail-over.ts";
+import { growth } from "./growth.ts";
+import { kubernetes } from "./kubernetes.ts";
+import { loadQuestions } from "./loads.ts";
+import { memory } from "./memory.ts";
+import { nodes } from "./nodes.ts";
+import { baseline, encrypted, QUORATE } from "./quorate.ts";
+import { report } from "./report.ts";
+import { start } from "./start.ts";
+import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
+
+const QUESTIONS: readonly Question[] = [
+  ...loadQuestions,
+  kubernetes,
+  young,
+  start,
+  embedded,
+  memory,
+  failOver,
+  nodes,
+  growth,
+];
+
+const { values } = flags({
+  options: {
+    only: { type: "string" },
+    contenders: { type: "string", default: "quorate,etcd,pipe" },
+    baseline: { type: "string" },
+    rounds: { type: "string", default: "5" },
+    seconds: { type: "string", default: "5" },
+    warmup: { type: "string", default: "1" },
+    keys: { type: "string", default: "10000,100000,1000000" },
+    nodes: { type: "string", default: "3,5,7" },
+    watchers: { type: "string", default: "1000,10000" },
+    leases: { type: "string", default: "10000" },
+    "idle-seconds": { type: "string", default: "30" },
+    json: { type: "string" },
+    charts: { type: "string" },
+    list: { type: "boolean", default: false },
+  },
+});
+
+if (values.list) {
+  for (const { name, title } of QUESTIONS) console.log(`${name.padEnd(18)}${title}`);
+  process.exit(0);
+}
+
+const numbers = (text: string): number[] => text.split(",").map(Number);
+const [watchOne = 1, watchMany = watchOne] = numbers(values.watchers);
+const sizes: Sizes = {
+  rounds: Number(values.rounds),
+  seconds: Number(values.seconds),
+  warmup: Number(values.warmup),
+  keys: numbers(values.keys),
+  nodes: numbers(values.nodes),
+  watchers: [watchOne, watchMany],
+  leases: Number(values.leases),
+  idleSeconds: Number(values["idle-seconds"]),
+};
+const questions = chosen(values.only);
+
+built();
+const failed: string[] = [];
+{
+  await using scratch = new Scratch("compare");
+  const missing: string[] = [];
+  const comparison = new Comparison(scratch, contendersOf(scratch, missing), sizes);
+  for (const what of missing) comparison.notes.add(what);
+  const seconds = questions.reduce((sum, question) => sum + question.seconds(comparison), 0);
+  const progress = new Progress(seconds);
+  comparison.progress = progress;
+  progress.say(`${machineLine()}: about ${duration(seconds)}`);
+  for (const note of comparison.notes) progress.say(note);
+  for (const question of questions) {
+    await comparison.attempt(question.name, () => question.ask(comparison));
+  }
+  progress.end();
+  const budgets = verdicts(comparison.samples);
+  console.log(machineLine());
+  console.log(`${sizes.rounds} rounds of ${sizes.seconds} s, one contender after the other`);
+  console.log(report(comparison, questions, budgets));
+  const { samples, contenders, notes, failures } = comparison;
+  failed.push(...failures);
+  if (values.json !== undefined) {
+    const found = {
+      machine: machineLine(),
+      sizes,
+      contenders: contenders.map(({ name, note }) => ({ name, note })),
+      samples,
+      notes: [...notes],
+      budgets,
+      failures,
+    };
+    writeFileSync(values.json, `${JSON.stringify(found, undefined, 1)}\n`);
+  }
+  if (values.charts !== undefined) writeCharts(values.charts, samples);
+}
+for (const what of failed) console.log(`FAILED: ${what}`);
+process.exit(failed.length === 0 ? 0 : 1);
+
+function chosen(only: string | undefined): readonly Question[] {
+  if (only === undefined) return QUESTIONS;
+  return only.split(",").map((name) => {
+    const found = QUESTIONS.find((question) => question.name === name);
+    if (found === undefined) throw new Error(`no question is called ${name} (--list names them)`);
+    return found;
+  });
+}
+
+/** Who cannot run here is named, and the others go on. */
+function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
+  const all: Readonly<Record<string, () => Contender>> = {
+    quorate: () => QUORATE,
+    "quorate-tls": () => encrypted(scratch),
+    etcd: () => etcd(scratch),
+    pipe: () => PIPE,
+    "pipe-keys": () => PIPE_WITH_KEYS,
+  };
+  // Left out, it would be missed only in the table's end: it is an error.
+  const before = values.baseline === undefined ? [] : [baseline(values.baseline)];
+  const chosen = values.contenders.split(",").flatMap((name) => {
+    const make = all[name];
+    if (make === undefined) throw new Error(`no contender is called ${name}`);
+    try {
+      return [make()];
+    } catch (error) {
+      missing.push(`without ${name}: ${(error as Error).message}`);
+      return [];
+    }
+  });
+  return [...chosen, ...before];
+}

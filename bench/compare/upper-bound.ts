@@ -1,0 +1,67 @@
+/** A raw pipe as a contender: not a store, but what this machine could do at most with the same parts (upper-bound-member.ts). */
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import type { Contender, LoadKind } from "./cluster.ts";
+import { logFile, Member, startAll } from "./cluster.ts";
+
+const MEMBER = fileURLToPath(new URL("./upper-bound-member.ts", import.meta.url));
+const LOADER = fileURLToPath(new URL("../load/upper-bound.ts", import.meta.url));
+const OTHERS: readonly LoadKind[] = [
+  ...(["overwrite", "get", "get-serializable", "mixed", "cas", "range"] as const),
+  ...(["watch-one", "watch-many", "lease"] as const),
+];
+
+const pipe = (title: string, note: string, flags: readonly string[]): Contender => ({
+  name: title,
+  note: `${title}: ${note}`,
+  loader: [process.execPath, ...RUN_TS, LOADER],
+  cannot: Object.fromEntries(OTHERS.map((kind) => [kind, "it knows puts alone"])),
+  isFull: false,
+  start: async (scratch, name, nodes) => {
+    const base = await freeBlock(nodes);
+    const ports = Array.from({ length: nodes }, (_, i) => base + i);
+    const members = ports.map(
+      (port, i) =>
+        new Member(scratch, `p${i + 1}`, {
+          // All clients speak to the one that leads.
+          endpoint: `127.0.0.1:${base}`,
+          isReady: () => answers(port),
+          logFile: logFile(scratch, `${name}-p${i + 1}`),
+          command: [
+            ...[process.execPath, ...RUN_TS, MEMBER, "--index", String(i), ...flags],
+            ...["--ports", ports.join(","), "--dir", join(scratch.dir, `${name}-p${i + 1}`)],
+          ],
+        }),
+    );
+    await startAll(members);
+    return {
+      members,
+      leader: async () => members[0]!,
+      replace: () => Promise.reject(new Error("the pipe has no membership calls")),
+    };
+  },
+});
+
+export const PIPE: Contender = pipe(
+  "raw pipe",
+  "sockets, msgpackr and one synchronous LevelDB write a burst on three nodes; no Raft, no revisions, nothing checked: the limit, not a store",
+  [],
+);
+export const PIPE_WITH_KEYS: Contender = pipe(
+  "pipe with keys",
+  "the raw pipe, and each node also adds the keys to quorate's index and writes the bytes to a second database",
+  ["--keeps-keys"],
+);
+
+/** A server of sockets says to a plain request that it wants an upgrade: it listens. */
+function answers(port: number): Promise<boolean> {
+  return fetch(`http://127.0.0.1:${port}`).then(
+    async (response) => {
+      await response.arrayBuffer();
+      return true;
+    },
+    () => false,
+  );
+}

@@ -1,0 +1,45 @@
+/** `connect` for browsers, Deno, Bun and edge runtimes, over their own `WebSocket`. */
+import { check, object, type Shape } from "../base/validate.ts";
+import { endpointUrl } from "../client/addresses.ts";
+import { type Client, openClient } from "../client/client.ts";
+import { CONNECTION, type ConnectionOptions, channelOptions } from "../client/connection.ts";
+import type { ClientObserver } from "../client/events.ts";
+import { WebClock } from "../platform/browser/clock.ts";
+import { webRandom } from "../platform/browser/random.ts";
+import { dialWebSocket } from "../transport/browser/websocket.ts";
+import { connectChannel } from "../transport/client-channel.ts";
+
+/** Options of `connect()`. */
+export type ConnectOptions = ConnectionOptions;
+
+const OPTIONS: Shape<ConnectOptions> = object(CONNECTION);
+
+/** Browsers deliver only whole messages, so a member that sends a large answer over a slow line seems to be silent. */
+const KEEP_ALIVE_TIMEOUT_MS = 25_000;
+
+/**
+ * Makes a client of a running cluster. It opens no connection before the first call. Throws `BAD_CONFIG`. Close the
+ * client when you are done, or use `await using`.
+ */
+export function connect(options: ConnectOptions = {}): Promise<Client> {
+  return connectHeard(options);
+}
+
+/** Like `connect`, but also reports the client's events to `listener`. */
+export async function connectHeard(options: ConnectOptions, listener?: ClientObserver): Promise<Client> {
+  check(OPTIONS, options, "", "BAD_CONFIG");
+  const clock = new WebClock();
+  const channel = channelOptions({
+    ...options,
+    keepAliveTimeoutMs: options.keepAliveTimeoutMs ?? KEEP_ALIVE_TIMEOUT_MS,
+  });
+  return openClient(options, {
+    clock,
+    random: webRandom,
+    listener,
+    dial: async (endpoint, timeoutMs, signal) => {
+      const connection = await dialWebSocket(clock, endpointUrl(endpoint), timeoutMs, signal);
+      return connectChannel(connection, { ...channel, clock, timeoutMs, signal });
+    },
+  });
+}

@@ -1,0 +1,162 @@
+/** `lock` and `elect` hold a lock or a leadership until Ctrl-C, until a command ends, or until the session is lost. */
+import { onceAborted } from "../base/abort.ts";
+import { decodeUtf8 } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import type { Client } from "../client/client.ts";
+import { Election, observeElection } from "../concurrency/election.ts";
+import { Mutex } from "../concurrency/mutex.ts";
+import { Session } from "../concurrency/session.ts";
+import type { RangeRequest } from "../protocol/requests.ts";
+import { CommandError, Ended, EXIT, fail } from "./exit.ts";
+import { type CallLimits, type Globals, print, reach, withClient } from "./globals.ts";
+import { runCommand } from "./subprocess.ts";
+
+const ELECTION_TTL = 60;
+/**
+ * The command gets SIGTERM when only this part of the TTL is left, or `WARNING_MOST_MS` if that is less. The part is
+ * small, because a fail-over delays renewals, and a delay alone must not end the command.
+ */
+const WARNING_PART = 0.2;
+const WARNING_MOST_MS = 5_000;
+
+export async function holdLock(globals: Globals, name: string, words: readonly string[], ttl: number): Promise<void> {
+  if (name === "") fail("badArguments", "a lock needs a name");
+  if (words[0] === "") fail("badArguments", "the command to run is empty");
+  await holding(globals, ttl, "session expired", async (client, session, { signal, timeoutMs }) => {
+    const mutex = new Mutex(session, name);
+    await waiting(client, session, name, mutex.lock({ signal }), (holder) => `${holder} holds the lock`);
+    const lost = mutex.signal;
+    try {
+      if (words.length > 0) await runLocked(mutex, words, lost);
+      else {
+        // Do not print the value: etcdctl prints an empty line there, because its locks have no value.
+        const request = { kind: "range", key: mutex.key, keysOnly: true } as const;
+        await show(globals, client, request, "lock lost on init", timeoutMs);
+        await untilOver(signal, lost);
+      }
+    } catch (error) {
+      // Throw this error, not a later one of the unlock. The lock ends with the session anyway.
+      if (!lost.aborted) await mutex.unlock().catch(() => {});
+      throw error;
+    }
+    lost.throwIfAborted();
+    await mutex.unlock();
+  });
+}
+
+export async function campaign(globals: Globals, name: string, proposal: string): Promise<void> {
+  if (name === "") fail("badArguments", "an election needs a name");
+  await holding(globals, ELECTION_TTL, "elect: session expired", async (client, session, { signal, timeoutMs }) => {
+    const election = new Election(session, name);
+    await waiting(client, session, name, election.campaign(proposal, { signal }), (leader) => `${leader} leads`);
+    const lost = election.signal;
+    await show(globals, client, { kind: "range", key: election.key }, "elect: session expired", timeoutMs);
+    await untilOver(signal, lost);
+    lost.throwIfAborted();
+    await election.resign();
+  });
+}
+
+export async function listenTo(globals: Globals, name: string): Promise<void> {
+  if (name === "") fail("badArguments", "an election needs a name");
+  await withClient(globals, async (client, { signal, timeoutMs }) => {
+    await reach(client, { signal, timeoutMs });
+    try {
+      for await (const { header, kv } of observeElection(client, name, { signal })) {
+        const { revision } = header;
+        await print(globals, { header, result: { kind: "range", revision, kvs: [kv], more: false, count: 1 } });
+      }
+    } catch (error) {
+      // As in etcdctl, Ctrl-C is the normal way to stop listening.
+      if (!signal.aborted) throw error;
+    }
+  });
+}
+
+/**
+ * Opens a session for `use`, and closes it at the end. If the session is lost, the command ends with the text
+ * `expired`.
+ */
+async function holding(
+  globals: Globals,
+  ttl: number,
+  expired: string,
+  use: (client: Client, session: Session, call: CallLimits) => Promise<void>,
+): Promise<void> {
+  await withClient(globals, async (client, call) => {
+    await using session = await Session.open(client, { ttl, ...call });
+    try {
+      await use(client, session, call);
+    } catch (error) {
+      if (StoreError.is(error, "SESSION_LOST")) throw new CommandError("error", expired);
+      throw error;
+    }
+  });
+}
+
+/**
+ * Waits for `turn`. If there is a terminal, prints who has the lock or leads meanwhile. A job without a terminal waits
+ * in silence, because cron would mail the line.
+ */
+async function waiting(
+  client: Client,
+  session: Session,
+  name: string,
+  turn: Promise<unknown>,
+  whose: (value: string) => string,
+): Promise<void> {
+  let isOver = false;
+  const tell = async (): Promise<void> => {
+    const { kvs } = await client.get(`${name}/`, { prefix: true, limit: 1, sort: { by: "create" } });
+    const [first] = kvs;
+    if (isOver || first === undefined || first.lease === session.lease) return;
+    // The keys of etcdctl's locks have empty values.
+    process.stderr.write(`waiting: ${whose(first.text() || "another client")}\n`);
+  };
+  // If the cluster cannot be reached, `turn` reports the error.
+  if (process.stderr.isTTY) void tell().catch(() => {});
+  try {
+    await turn;
+  } finally {
+    isOver = true;
+  }
+}
+
+/** Prints the held key as `get` would. If the key no longer exists, fails with the text `lost`. */
+async function show(
+  globals: Globals,
+  client: Client,
+  request: RangeRequest,
+  lost: string,
+  timeoutMs: number,
+): Promise<void> {
+  const response = await client.request(request, { timeoutMs });
+  if (response.result.kvs.length === 0) fail("error", lost);
+  await print(globals, response);
+}
+
+/** Resolves when one of the signals aborts. */
+function untilOver(...signals: readonly AbortSignal[]): Promise<void> {
+  return new Promise((resolve) => {
+    for (const each of signals) onceAborted(each, resolve);
+  });
+}
+
+/** When this returns, no process of the command runs any more, so somebody else may take the lock. */
+async function runLocked(mutex: Mutex, words: readonly string[], lost: AbortSignal): Promise<void> {
+  const { session } = mutex;
+  const { clock } = session.client.host;
+  const env = {
+    ETCD_LOCK_KEY: decodeUtf8(mutex.key),
+    ETCD_LOCK_REV: String(mutex.header?.revision),
+  };
+  const hold = {
+    left: () => session.deadline - clock.now(),
+    warningMs: Math.min(WARNING_MOST_MS, session.ttl * 1_000 * WARNING_PART),
+    lost,
+  };
+  const result = await runCommand(words, env, { hold });
+  if (result === undefined) throw new StoreError("SESSION_LOST", { details: { leaseId: session.lease } });
+  if (typeof result === "string") fail("error", result);
+  if (result !== EXIT.ok) throw new Ended(result);
+}

@@ -1,0 +1,223 @@
+/** Lets the web page show a real etcd (`quorate ui`). To the page, etcd looks like a member of quorate. */
+import { toHex } from "../../base/bytes.ts";
+import type { Waiter } from "../../base/deferred.ts";
+import { messageOf, StoreError } from "../../base/errors.ts";
+import type { ClusterId, MemberId } from "../../base/ids.ts";
+import { endpointUrl } from "../../client/addresses.ts";
+import { credentialsOf, type LoginOptions } from "../../client/connection.ts";
+import { Endpoints } from "../../client/endpoints.ts";
+import { dialEtcd } from "../../node/connect-etcd.ts";
+import { type Logger, silent } from "../../platform/log.ts";
+import { NodeClock } from "../../platform/node/clock.ts";
+import { NodeRandom } from "../../platform/node/random.ts";
+import type {
+  CallOptions,
+  LeaderChange,
+  ServedWatch,
+  WatchOutlet,
+  WatchStreamOptions,
+} from "../../protocol/channel.ts";
+import { type Identity, NO_LOGIN, TOKEN_OVER } from "../../protocol/identity.ts";
+import type { Member } from "../../protocol/key-value.ts";
+import type { AuthenticateRequest, Request } from "../../protocol/requests.ts";
+import type { Response, StatusResult, VitalsResult, WiredVitals } from "../../protocol/responses.ts";
+import type { WatchRequest } from "../../protocol/watch.ts";
+import type { SocketHost } from "../../server/listeners/websocket.ts";
+import type { ClientChannel } from "../../transport/client-channel.ts";
+import type { Tls } from "../../transport/node/tls.ts";
+
+export interface EtcdPageOptions {
+  readonly endpoints: readonly string[];
+  readonly tls: Tls | undefined;
+  readonly dialTimeoutMs: number;
+  /** The user of the page, until somebody logs in there. */
+  readonly login?: LoginOptions | undefined;
+}
+
+/** How long to wait for the answer to a status request. */
+const STATUS_MS = 1_000;
+
+/** One user, and the connections on which this user has logged in. */
+interface Reach {
+  readonly login: LoginOptions;
+  readonly members: Endpoints;
+}
+
+export class EtcdPage implements SocketHost {
+  readonly clock: NodeClock = new NodeClock();
+  readonly log: Logger = silent;
+  id!: MemberId;
+  clusterId!: ClusterId;
+  /** The etcd says so itself. */
+  readonly isWithoutLeader = false;
+  readonly #o: EtcdPageOptions;
+  readonly #nobody: Reach;
+  /** By the token that the page got for a name and a password. */
+  readonly #users = new Map<string, Reach>();
+  #leaderChanged: () => void = () => {};
+
+  private constructor(options: EtcdPageOptions) {
+    this.#o = options;
+    this.#nobody = this.#reachAs(options.login ?? {});
+  }
+
+  /** Rejects if no endpoint answers. */
+  static async open(options: EtcdPageOptions): Promise<EtcdPage> {
+    const page = new EtcdPage(options);
+    const { memberId, clusterId } = await page.#nobody.members.connect();
+    page.id = memberId;
+    page.clusterId = clusterId;
+    return page;
+  }
+
+  leader(): LeaderChange {
+    return this.#nobody.members.leader ?? { term: 0, member: undefined };
+  }
+
+  onLeader(changed: () => void): void {
+    this.#leaderChanged = changed;
+  }
+
+  answerNow(): undefined {
+    return undefined;
+  }
+
+  answer(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
+    this.#answer(request, call, identity).then(
+      (response) => caller.resolve(response),
+      (error: unknown) => caller.reject(error),
+    );
+  }
+
+  watch(outlet: WatchOutlet, options: WatchStreamOptions, identity: Identity): ServedWatch {
+    let waiting: WatchRequest[] = [];
+    let unread = 0;
+    let isOver = false;
+    let stream: ReturnType<ClientChannel["watch"]> | undefined;
+    const resume = (): void => {
+      if (!outlet.writable || unread === 0) return;
+      stream?.consumed(unread);
+      unread = 0;
+    };
+    const begin = async (): Promise<void> => {
+      const channel = await this.#reach(identity).members.connect();
+      if (isOver) return;
+      const receive = (response: Parameters<WatchOutlet["send"]>[0], bytes: number): void => {
+        outlet.send(response);
+        unread += bytes;
+        resume();
+      };
+      stream = channel.watch({ receive, ended: (error) => outlet.ended(error) }, options);
+      for (const request of waiting) stream.request(request);
+      waiting = [];
+    };
+    begin().catch((error: unknown) => isOver || outlet.ended(asError(error)));
+    return {
+      request: (request) => {
+        if (request.kind === "observe") return;
+        if (stream === undefined) waiting.push(request);
+        else stream.request(request);
+      },
+      resume,
+      close: () => {
+        isOver = true;
+        stream?.close();
+      },
+    };
+  }
+
+  close(): void {
+    for (const { members } of [this.#nobody, ...this.#users.values()]) members.close();
+  }
+
+  #reachAs(login: LoginOptions): Reach {
+    const { clock } = this;
+    const { endpoints, tls, dialTimeoutMs } = this.#o;
+    const members = new Endpoints({
+      ...{ clock, endpoints, dialTimeoutMs, preferLeader: false },
+      // Begin with the endpoint that the user has named first.
+      random: { next: () => 0 },
+      dial: (endpoint, timeoutMs, signal) =>
+        dialEtcd(endpointUrl(endpoint, tls !== undefined), { timeoutMs, signal, tls }, login, clock),
+      listener: {
+        hearsCalls: false,
+        tell: ({ kind }) => {
+          if (kind === "leader") this.#leaderChanged();
+        },
+      },
+    });
+    return { login, members };
+  }
+
+  #reach(identity: Identity): Reach {
+    if (typeof identity !== "object" || !("token" in identity)) return this.#nobody;
+    const reach = this.#users.get(identity.token);
+    if (reach === undefined) throw new StoreError("UNAUTHENTICATED", { message: TOKEN_OVER });
+    return reach;
+  }
+
+  async #answer(request: Request, call: CallOptions, identity: Identity): Promise<Response> {
+    const reach = this.#reach(identity);
+    if (request.kind === "authenticate") return this.#logIn(request);
+    const channel = await reach.members.connect();
+    if (request.kind === "vitals") return this.#vitals(reach, channel, call);
+    // etcd lists its members even without a login. While authentication is on, refuse that, so that the page asks for a
+    // name.
+    if (request.kind === "memberList" && credentialsOf(reach.login) === undefined) {
+      const { result } = await channel.call({ kind: "authStatus" }, call);
+      if (result.enabled) throw new StoreError("UNAUTHENTICATED", { message: NO_LOGIN });
+    }
+    return channel.call(request, call);
+  }
+
+  async #logIn({ name: username, password }: AuthenticateRequest): Promise<Response> {
+    // The page logs in again with each new connection.
+    const isSame = ({ login }: Reach): boolean => login.username === username && login.password === password;
+    const [known, reach = this.#reachAs({ username, password })] =
+      [...this.#users].find(([, each]) => isSame(each)) ?? [];
+    const { clusterId, memberId, leader } = await reach.members.connect();
+    const token = known ?? toHex(new NodeRandom().bytes(16));
+    this.#users.set(token, reach);
+    const header = { clusterId, memberId, revision: 0, raftTerm: leader?.term ?? 0 } as Response["header"];
+    return { header, result: { kind: "authenticate", token } };
+  }
+
+  async #vitals(reach: Reach, channel: ClientChannel, call: CallOptions): Promise<Response<VitalsResult>> {
+    const { header, result } = await channel.call({ kind: "memberList" }, call);
+    const members = result.members.map(async (member): Promise<WiredVitals> => {
+      try {
+        // A member's address may not work from here. For the member that is already connected, use that connection.
+        const to = member.id === channel.memberId ? channel : await reach.members.connectTo(member.clientUrls[0] ?? "");
+        const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_MS });
+        return vitalsOf(member, result, this.clock.wallNow());
+      } catch (error) {
+        const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
+        return { member, error: messageOf(error), ...none };
+      }
+    });
+    return { header, result: { kind: "vitals", members: await Promise.all(members) } };
+  }
+}
+
+/** A member of etcd reports fewer figures than a member of quorate. */
+function vitalsOf(member: Member, status: StatusResult, time: number): WiredVitals {
+  const { version, leader, revision, raftTerm, raftIndex, raftAppliedIndex, dbSize, dbSizeInUse } = status;
+  const figures = {
+    time,
+    hasLeader: Number(leader !== undefined),
+    isLeader: Number(leader === member.id),
+    isLeaderless: Number(leader === undefined),
+    revision,
+    term: raftTerm,
+    lastIndex: raftIndex,
+    appliedIndex: raftAppliedIndex,
+    dbSizeBytes: dbSize,
+    dbSizeInUseBytes: dbSizeInUse,
+    quotaBytes: status.dbSizeQuota,
+  };
+  const [names, now] = [Object.keys(figures), Object.values(figures)];
+  return { member, version, leader, clockAheadMs: 0, figures: names, now, samples: [], peers: [] };
+}
+
+const asError = (error: unknown): StoreError =>
+  StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error });

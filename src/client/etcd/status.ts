@@ -1,0 +1,30 @@
+/** The errors of calls to an etcd. */
+import { messageOf, outcomeWithoutAnswer, StoreError } from "../../base/errors.ts";
+import { percentDecoded } from "../../protocol/etcd/framing.ts";
+import { errorOf, GRPC, GrpcError } from "../../protocol/etcd/status.ts";
+import type { Headers } from "../../transport/http-exchange.ts";
+
+/** The error of a call that has ended; `undefined` if the call has succeeded. */
+export function endOfCall(status: number, fields: Headers): StoreError | undefined {
+  const code = fields["grpc-status"];
+  if (code === undefined) {
+    // A proxy has answered, or the answer was cut off.
+    const message = `quorate: the connection was lost: an answer that is not gRPC's (HTTP status ${status})`;
+    return new StoreError("CONNECTION_LOST", { outcome: "unknown", message });
+  }
+  return Number(code) === GRPC.OK ? undefined : errorOf(Number(code), percentDecoded(fields["grpc-message"] ?? ""));
+}
+
+/**
+ * The error for an answer that is too large, or that this client cannot decode, perhaps because etcd is newer. A write
+ * with such an answer was applied. `error` comes from decoding. Catch it inside the callback that gets the bytes: an
+ * error thrown out of that callback ends the program.
+ */
+export function unreadable(error: unknown, isRead: boolean): StoreError {
+  const outcome = outcomeWithoutAnswer(isRead, "answered");
+  if (error instanceof GrpcError && error.code === GRPC.RESOURCE_EXHAUSTED) {
+    return new StoreError("RESPONSE_TOO_LARGE", { outcome, cause: error });
+  }
+  const message = `quorate: etcd's answer cannot be read: ${messageOf(error)}`;
+  return new StoreError("INTERNAL", { outcome, message, cause: error });
+}

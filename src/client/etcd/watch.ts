@@ -1,0 +1,233 @@
+/** A watch stream of a real etcd, with the interface of quorate's own. */
+import { StoreError } from "../../base/errors.ts";
+import {
+  WATCH_WINDOW_BYTES,
+  type WatchReceiver,
+  type WatchStream,
+  type WatchStreamOptions,
+} from "../../protocol/channel.ts";
+import { FRONT_BYTES, framed, MessageDeframer } from "../../protocol/etcd/framing.ts";
+import { WATCH } from "../../protocol/etcd/messages.ts";
+import { errorOf, GRPC, isTokenOver } from "../../protocol/etcd/status.ts";
+import type { ResponseHeader } from "../../protocol/key-value.ts";
+import type { WatchRequest, WatchResponse } from "../../protocol/watch.ts";
+import type { HttpCall } from "../../transport/http-client.ts";
+import { endOfCall, unreadable } from "./status.ts";
+
+export interface EtcdWatchHost {
+  readonly version: string;
+  readonly request: (path: string) => HttpCall;
+  readonly heard: () => void;
+  readonly seen: (header: ResponseHeader) => void;
+  /** Asks the member for a header with its newest revision. */
+  readonly newestHeader: () => Promise<ResponseHeader>;
+  readonly logIn: () => Promise<void>;
+  readonly ended: () => void;
+}
+
+const PLAIN = {
+  ...{ watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
+} as const;
+
+/** True if etcd reports progress only after it has sent the events: since 3.4.31, 3.5.13 and 3.6. */
+function tellsProgress(version: string): boolean {
+  const [major = 0, minor = 0, patch = 0] = version.split(/[.-]/).map(Number);
+  if (major !== 3 || minor > 5) return true;
+  return patch >= (minor === 5 ? 13 : 31);
+}
+
+type Create = Extract<WatchRequest, { readonly kind: "create" }>;
+
+export class EtcdWatch implements WatchStream {
+  readonly #receiver: WatchReceiver;
+  readonly #host: EtcdWatchHost;
+  readonly #windowBytes: number;
+  readonly #messages: MessageDeframer;
+  #call: HttpCall | undefined;
+  #waiting: WatchRequest[] = [];
+  /** True while the next request must wait for an answer to the last one. */
+  #isBusy = false;
+  /** etcd's newest revision when the newest watcher was requested. Undefined if that request named a start revision. */
+  #after: ResponseHeader | undefined;
+  /** The highest start revision of a watcher on this stream. 0 once an event shows that the store has reached it. */
+  #start = 0;
+  #unread = 0;
+  #isPaused = false;
+  #isOver = false;
+
+  constructor(receiver: WatchReceiver, { windowBytes = WATCH_WINDOW_BYTES }: WatchStreamOptions, host: EtcdWatchHost) {
+    this.#receiver = receiver;
+    this.#host = host;
+    this.#windowBytes = windowBytes;
+    this.#messages = new MessageDeframer(Infinity);
+  }
+
+  request(request: WatchRequest): void {
+    if (this.#isOver) return;
+    this.#waiting.push(request);
+    this.#next();
+  }
+
+  consumed(bytes: number): void {
+    this.#unread -= bytes;
+    if (!this.#isPaused || this.#unread * 2 > this.#windowBytes) return;
+    this.#isPaused = false;
+    this.#call?.resume();
+  }
+
+  close(): void {
+    if (this.#isOver) return;
+    this.#isOver = true;
+    this.#waiting = [];
+    this.#call?.cancel();
+    this.#host.ended();
+  }
+
+  end(error: StoreError): void {
+    if (this.#isOver) return;
+    this.close();
+    this.#receiver.ended(error);
+  }
+
+  #next(): void {
+    while (!this.#isBusy && !this.#isOver) {
+      const request = this.#waiting.shift();
+      if (request === undefined) return;
+      if (request.kind === "create") void this.#create(request);
+      else if (request.kind === "progress") this.#askProgress();
+      else this.#send(request);
+    }
+  }
+
+  /**
+   * etcd does not answer a progress request as long as the watcher's start revision is higher than the store's newest
+   * revision. Such a watcher cannot have missed anything, so we answer the request ourselves.
+   */
+  #askProgress(): void {
+    const { version, newestHeader } = this.#host;
+    if (!tellsProgress(version)) {
+      const message = `quorate: etcd ${version} reports progress before it has delivered the events: use 3.5.13 or later`;
+      this.end(new StoreError("NOT_SUPPORTED_BY_ETCD", { message }));
+      return;
+    }
+    if (this.#start === 0) {
+      this.#send({ kind: "progress" });
+      return;
+    }
+    this.#isBusy = true;
+    newestHeader().then(
+      (header) => {
+        this.#isBusy = false;
+        if (this.#isOver) return;
+        if (header.revision < this.#start) this.#receiver.receive({ ...PLAIN, watchId: -1, header, events: [] }, 0);
+        else this.#send({ kind: "progress" });
+        this.#next();
+      },
+      (error: unknown) => this.#failed(error),
+    );
+  }
+
+  /**
+   * If a watcher has no start revision, etcd does not say where the watcher starts. The first answer has only the
+   * store's newest revision, and etcd may not have sent the event of that revision yet. If the connection is then lost,
+   * and the client resumes with the next revision, it misses the event. So the client first asks for the newest revision,
+   * and starts the watcher right after it.
+   *
+   * All other requests wait until etcd has confirmed the watcher. One of them may ask for progress, and etcd would
+   * answer that too early, before it has sent the watcher's events.
+   */
+  async #create(create: Create): Promise<void> {
+    if (create.resumed === true) {
+      // etcd has no `resumed` option. Refuse it, as an older quorate member does.
+      this.#later(new StoreError("INVALID_REQUEST"));
+      return;
+    }
+    this.#isBusy = true;
+    this.#after = undefined;
+    let { startRevision = 0 } = create;
+    if (startRevision === 0) {
+      try {
+        this.#after = await this.#host.newestHeader();
+      } catch (error) {
+        this.#failed(error);
+        return;
+      }
+      startRevision = this.#after.revision + 1;
+    }
+    this.#start = Math.max(this.#start, startRevision);
+    if (!this.#isOver) this.#send({ ...create, startRevision });
+  }
+
+  #failed(error: unknown): void {
+    this.end(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
+  }
+
+  #later(error: StoreError): void {
+    this.#isBusy = true;
+    void Promise.resolve().then(() => this.end(error));
+  }
+
+  #send(request: WatchRequest): void {
+    this.#call ??= this.#open();
+    this.#call.write(framed(WATCH.request.encode(request, FRONT_BYTES)));
+  }
+
+  #open(): HttpCall {
+    const call = this.#host.request(WATCH.path);
+    call.onData = (part) => {
+      this.#host.heard();
+      const take = (message: Uint8Array): void => {
+        if (this.#isOver) return;
+        const received = this.#receive(WATCH.response.decode(message));
+        if (received === undefined) return;
+        this.#host.seen(received.header);
+        this.#unread += message.length;
+        this.#receiver.receive(received, message.length);
+        if (this.#isPaused || this.#unread < this.#windowBytes) return;
+        this.#isPaused = true;
+        call.pause();
+      };
+      try {
+        this.#messages.push(part, take);
+      } catch (error) {
+        this.end(unreadable(error, true));
+      }
+    };
+    call.onEnd = (status, fields) => {
+      const message = "quorate: the connection was lost: etcd ended the stream";
+      this.end(endOfCall(status, fields) ?? new StoreError("CONNECTION_LOST", { message }));
+    };
+    call.onAbort = (reason) =>
+      this.end(new StoreError("CONNECTION_LOST", { message: `quorate: the connection was lost: ${reason}` }));
+    return call;
+  }
+
+  #receive(response: WatchResponse): WatchResponse | undefined {
+    if (response.events.length > 0 && response.header.revision >= this.#start) this.#start = 0;
+    if (!response.created) return response;
+    this.#isBusy = false;
+    if (response.canceled) {
+      const refused = /^rpc error: code = \w+ desc = (.*)$/s.exec(response.cancelReason)?.[1];
+      if (refused === undefined) return response;
+      this.#refused(errorOf(GRPC.FAILED_PRECONDITION, refused));
+      return undefined;
+    }
+    void Promise.resolve().then(() => this.#next());
+    return this.#after === undefined ? response : { ...response, header: this.#after };
+  }
+
+  /**
+   * If the token has expired, logs in again. Then it ends the stream with `CONNECTION_LOST`, so that the client reopens
+   * the watch.
+   */
+  #refused(error: StoreError): void {
+    if (!isTokenOver(error)) {
+      this.end(error);
+      return;
+    }
+    this.#host.logIn().then(
+      () => this.end(new StoreError("CONNECTION_LOST", { cause: error })),
+      (failure: unknown) => this.#failed(failure),
+    );
+  }
+}

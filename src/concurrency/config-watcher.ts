@@ -1,0 +1,366 @@
+/**
+ * Typed values that follow one key, or all keys with a prefix. A reader always gets the newest value, but may miss
+ * older ones.
+ */
+import { decodeUtf8 } from "../base/bytes.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
+import { type Revision, revision } from "../base/ids.ts";
+import { check, flag, func, object, type Shape } from "../base/validate.ts";
+import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
+import type { ClientView } from "../client/namespace.ts";
+import { reader, type StandardIssue, type Validated, type Validator } from "../client/value-schema.ts";
+import { TimeSlice } from "../platform/time-slice.ts";
+import { Bounds, clientShape, isTemporary } from "./call-context.ts";
+
+/** One change. With a prefix, `key` is the rest of the key after the prefix. */
+export type ConfigUpdate<T> =
+  | { readonly kind: "value"; readonly key: string; readonly revision: Revision; readonly value: T }
+  /** The new value is invalid. `current` stays as it was. */
+  | {
+      readonly kind: "invalid";
+      readonly key: string;
+      readonly revision: Revision;
+      /** `INVALID_VALUE`; its `cause` is what the parser or the function threw. */
+      readonly error: StoreError;
+      /** The faults that a schema found. */
+      readonly issues: readonly StandardIssue[];
+    }
+  /** The key does not exist. `current` does not have it. */
+  | { readonly kind: "absent"; readonly key: string; readonly revision: Revision };
+
+/** `signal` and `timeoutMs` apply to the first read, not to the watch after it. */
+export interface ConfigWatcherOptions<Prefix extends boolean = boolean> extends RequestOptions {
+  /** Follows all keys that begin with `key`, not only `key` itself. */
+  readonly prefix?: Prefix | undefined;
+  /**
+   * Turns the stored key-value into the value that the validator checks. If it throws, the value is invalid. Default:
+   * JSON.
+   */
+  readonly parse?: ((kv: StoredKeyValue) => unknown) | undefined;
+}
+
+const OPTIONS: Shape<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, parse: func() });
+/** To find the last valid value of a key, the watcher reads at most this many older versions. */
+const HISTORY_MAX = 100;
+
+/**
+ * Follows one key, or with `prefix: true` all keys that begin with it. `current` is the newest valid value. With a
+ * prefix, `current` is a map with the newest valid value of each key. `updates()` reports the changes, also to invalid
+ * values.
+ *
+ * An invalid value does not replace `current`. If a value is already invalid when the watcher opens, the watcher looks
+ * for the last valid one in the history. The watcher continues after lost connections, new leaders and compactions,
+ * until you close it. While its user may not read the key, `updates()` throws.
+ *
+ * @example
+ * await using config = await ConfigWatcher.open(client, "config/limits", v.object({ max: v.number() }));
+ * console.log(config.current?.max);
+ * await using flags = await ConfigWatcher.open(client, "flags/", v.boolean(), { prefix: true });
+ * console.log(flags.current.get("new-checkout"));
+ * for await (const update of config.updates()) {
+ *   if (update.kind === "value") apply(update.value);
+ *   else if (update.kind === "invalid") console.warn(update.error.message);
+ * }
+ */
+export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDisposable {
+  /** The key, or the prefix, that it follows. */
+  readonly key: Uint8Array;
+  readonly #client: ClientView;
+  readonly #read: (kv: StoredKeyValue) => Promise<Validated<T>>;
+  readonly #slice: TimeSlice;
+  readonly #stop = new AbortController();
+  readonly #readers = new Set<UpdateIterator<T>>();
+  /** The one key that it follows; `undefined` with a prefix. */
+  readonly #only: string | undefined;
+  readonly #values = new Map<string, T>();
+  /**
+   * By key: the updates that a new reader gets first. These are the newest value or absence, if there is one, and then
+   * a newer invalid value, if there is one.
+   */
+  readonly #states = new Map<string, readonly ConfigUpdate<T>[]>();
+  #end: { readonly error: unknown } | undefined;
+
+  private constructor(
+    client: ClientView,
+    key: Uint8Array,
+    isPrefix: boolean,
+    read: (kv: StoredKeyValue) => Promise<Validated<T>>,
+  ) {
+    this.#client = client;
+    this.#slice = TimeSlice.of(client.host.clock);
+    this.key = key;
+    this.#only = isPrefix ? undefined : decodeUtf8(key);
+    this.#read = read;
+  }
+
+  /**
+   * Reads the key and begins to follow it. A valid value is `current` at once. An invalid value throws nothing:
+   * `updates()` reports it.
+   *
+   * Throws `EMPTY_KEY`, and `INVALID_REQUEST` if `validator` is neither a schema nor a function. Also throws the errors
+   * of a read.
+   */
+  static async open<T, Prefix extends boolean = false>(
+    client: ClientView,
+    key: string | Uint8Array,
+    validator: Validator<T>,
+    options: ConfigWatcherOptions<Prefix> = {},
+  ): Promise<ConfigWatcher<T, Prefix>> {
+    check(clientShape, client, "client");
+    check(OPTIONS, options);
+    const { parse = (kv) => kv.json(), prefix = false, signal, timeoutMs }: ConfigWatcherOptions = options;
+    const bytes = bytesOf(key, "key");
+    if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
+    const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
+    void watcher.#run(await watcher.#look({ signal, timeoutMs }));
+    return watcher;
+  }
+
+  /**
+   * The newest valid value. `undefined` if there never was one, or if the key has been deleted. With a prefix: a map of
+   * the values, by the rest of their keys. The map follows the changes. All changes of one transaction appear in it
+   * together.
+   */
+  get current(): Prefix extends true ? ReadonlyMap<string, T> : T | undefined {
+    return (this.#only === undefined ? this.#values : this.#values.get(this.#only)) as typeof this.current;
+  }
+
+  /** The revision that wrote `current`. With a prefix: the revision that wrote the newest value in the map. */
+  get revision(): Revision | undefined {
+    let newest: Revision | undefined;
+    for (const [first] of this.#states.values()) {
+      if (first?.kind === "value" && first.revision > (newest ?? 0)) newest = first.revision;
+    }
+    return newest;
+  }
+
+  /**
+   * Reports the present values, then each change. Each call starts an iteration of its own. A slow reader misses older
+   * updates, but always gets the newest one and the newest valid value. The iteration ends when you leave the loop or
+   * close the watcher. If the client closes, the iteration rejects with `CANCELLED`.
+   */
+  updates(): AsyncIterableIterator<ConfigUpdate<T>> {
+    const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
+    for (const update of [...this.#states.values()].flat()) reader.tell(update);
+    if (this.#end === undefined) this.#readers.add(reader);
+    else reader.end(this.#end.error);
+    return reader;
+  }
+
+  /** Stops following. `current` stays as it is. Safe to call twice. */
+  async close(): Promise<void> {
+    this.#stop.abort();
+    this.#finish(undefined);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  /** Never rejects. */
+  async #run(from: number): Promise<void> {
+    using bounds = new Bounds(this.#client, { signal: this.#stop.signal });
+    const prefix = this.#only === undefined;
+    let next = from;
+    while (bounds.ended === undefined) {
+      try {
+        if (next === 0) next = await bounds.persist((call) => this.#look(call));
+        const options = { prefix, startRevision: next, signal: bounds.signal };
+        for await (const { events, revision } of this.#client.watch(this.key, options)) {
+          const updates: ConfigUpdate<T>[] = [];
+          for (const { type, kv } of events) {
+            if (type === "put") updates.push(await this.#updateOf(kv));
+            else updates.push({ kind: "absent", key: this.#nameOf(kv), revision: kv.modRevision });
+          }
+          this.#tell(updates);
+          next = revision + 1;
+        }
+      } catch (error) {
+        // Some changes since `next` are compacted. Read the newest values instead.
+        if (StoreError.is(error, "COMPACTED")) next = 0;
+        else if (isTemporary(error, this.#client)) await bounds.pause(100);
+        else if (bounds.ended === undefined) {
+          this.#finish(error);
+          // A client in the member's own process has no other member.
+          if (StoreError.is(error, "CANCELLED") || this.#client.host.isInProcess) return;
+          // The user may get the right back. Try seldom, because a login costs the member much time.
+          next = 0;
+          await bounds.pause(10_000);
+        }
+      }
+    }
+    // If the client has closed, the readers get its error.
+    this.#finish(bounds.ended);
+  }
+
+  /** Reads the present values. Returns the revision at which the watch must start. */
+  async #look(call: RequestOptions): Promise<number> {
+    const prefix = this.#only === undefined;
+    const { header, kvs } = await this.#client.get(this.key, { prefix, ...call });
+    const gone = new Set(this.#only === undefined ? this.#states.keys() : [this.#only]);
+    const updates: ConfigUpdate<T>[] = [];
+    for (const kv of kvs) {
+      const key = this.#nameOf(kv);
+      gone.delete(key);
+      const known = this.#states.get(key)?.at(-1);
+      if (known?.revision === kv.modRevision) continue;
+      const update = await this.#updateOf(kv);
+      if (update.kind === "invalid") {
+        const valid = await this.#lastValid(kv, known?.revision ?? 0, call);
+        updates.push(...valid);
+        // The known value was deleted before the key was created anew.
+        if (valid.length === 0 && known !== undefined && known.revision < kv.createRevision) {
+          updates.push({ kind: "absent", key, revision: revision(kv.createRevision - 1) });
+        }
+      }
+      updates.push(update);
+    }
+    for (const key of gone) {
+      if (this.#states.get(key)?.at(-1)?.kind !== "absent")
+        updates.push({ kind: "absent", key, revision: header.revision });
+    }
+    this.#tell(updates);
+    return header.revision + 1;
+  }
+
+  /** The newest valid value between the revision `after` and the invalid one, as far as the history goes back. */
+  async #lastValid(invalid: StoredKeyValue, after: number, call: RequestOptions): Promise<ConfigUpdate<T>[]> {
+    let { version, modRevision } = invalid;
+    for (let i = 0; i < HISTORY_MAX && version > 1; i++) {
+      let older: StoredKeyValue | undefined;
+      try {
+        [older] = (await this.#client.get(invalid.key, { revision: modRevision - 1, ...call })).kvs;
+      } catch (error) {
+        if (!StoreError.is(error, "COMPACTED")) throw error;
+      }
+      if (older === undefined || older.modRevision <= after) return [];
+      const update = await this.#updateOf(older);
+      if (update.kind === "value") return [update];
+      ({ version, modRevision } = older);
+    }
+    return [];
+  }
+
+  async #updateOf(kv: StoredKeyValue): Promise<ConfigUpdate<T>> {
+    if (this.#slice.isOver()) await this.#slice.next();
+    const [key, revision, validated] = [this.#nameOf(kv), kv.modRevision, await this.#read(kv)];
+    if ("value" in validated) return { kind: "value", key, revision, value: validated.value };
+    return { kind: "invalid", key, revision, ...validated };
+  }
+
+  #nameOf({ key }: StoredKeyValue): string {
+    return decodeUtf8(this.#only === undefined ? key.subarray(this.key.length) : key);
+  }
+
+  #tell(updates: readonly ConfigUpdate<T>[]): void {
+    if (this.#stop.signal.aborted) return;
+    this.#end = undefined;
+    for (const update of updates) {
+      const { key, kind } = update;
+      if (kind === "value") this.#values.set(key, update.value);
+      if (kind === "absent") this.#values.delete(key);
+      if (kind === "absent" && this.#only === undefined) this.#states.delete(key);
+      else this.#states.set(key, follow(this.#states.get(key), update));
+    }
+    for (const update of updates) for (const reader of this.#readers) reader.tell(update);
+  }
+
+  #finish(error: unknown): void {
+    if (this.#end !== undefined) return;
+    this.#end = { error };
+    for (const reader of [...this.#readers]) reader.end(error);
+    this.#readers.clear();
+  }
+}
+
+/**
+ * Adds an update to the earlier ones of the same key. An invalid value replaces only an older invalid one. Other
+ * updates replace all.
+ */
+function follow<T>(pending: readonly ConfigUpdate<T>[] = [], update: ConfigUpdate<T>): readonly ConfigUpdate<T>[] {
+  if (update.kind !== "invalid") return [update];
+  return [...pending.filter(({ kind }) => kind !== "invalid"), update];
+}
+
+/** One iteration of `updates()`. It keeps at most two updates of each key. */
+class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
+  readonly #left: (reader: UpdateIterator<T>) => void;
+  readonly #slice: TimeSlice;
+  readonly #pending = new Map<string, readonly ConfigUpdate<T>[]>();
+  /** The keys whose absence is reported, because the reader has seen their values. */
+  readonly #known: Set<string>;
+  #waiting: Deferred<IteratorResult<ConfigUpdate<T>, undefined>> | undefined;
+  #end: { error: unknown } | undefined;
+
+  /** `only`: the one key that the watcher follows. The first report may be that this key does not exist. */
+  constructor(only: string | undefined, slice: TimeSlice, left: (reader: UpdateIterator<T>) => void) {
+    this.#known = new Set(only === undefined ? [] : [only]);
+    this.#slice = slice;
+    this.#left = left;
+  }
+
+  tell(update: ConfigUpdate<T>): void {
+    const { key, kind } = update;
+    if (kind === "absent" && !this.#known.has(key)) this.#pending.delete(key);
+    else this.#pending.set(key, follow(this.#pending.get(key), update));
+    const waiting = this.#waiting;
+    if (waiting === undefined) return;
+    const value = this.#take();
+    if (value === undefined) return;
+    this.#waiting = undefined;
+    waiting.resolve({ done: false, value });
+  }
+
+  #take(): ConfigUpdate<T> | undefined {
+    for (const [key, [first, ...rest]] of this.#pending) {
+      if (rest.length === 0) this.#pending.delete(key);
+      else this.#pending.set(key, rest);
+      if (first?.kind === "absent") this.#known.delete(key);
+      else this.#known.add(key);
+      return first;
+    }
+    return undefined;
+  }
+
+  end(error: unknown): void {
+    this.#end ??= { error };
+    const waiting = this.#waiting;
+    this.#waiting = undefined;
+    if (waiting !== undefined) this.#settle(waiting);
+  }
+
+  next(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
+    return this.#slice.isOver() ? this.#slice.next().then(() => this.#read()) : this.#read();
+  }
+
+  #read(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
+    if (this.#waiting !== undefined)
+      return Promise.reject(malformedRequest("an iteration of updates has one reader at a time"));
+    const value = this.#take();
+    if (value !== undefined) return Promise.resolve({ done: false, value });
+    const waiting = deferred<IteratorResult<ConfigUpdate<T>, undefined>>();
+    if (this.#end === undefined) this.#waiting = waiting;
+    else this.#settle(waiting);
+    return waiting.promise.catch(throwForCaller);
+  }
+
+  async return(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
+    this.#left(this);
+    this.#pending.clear();
+    this.end(undefined);
+    return { done: true, value: undefined };
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  /** The first `next()` after the end rejects with the error, if there is one. Later ones return `done`. */
+  #settle(waiting: Deferred<IteratorResult<ConfigUpdate<T>, undefined>>): void {
+    const error = this.#end?.error;
+    this.#end = { error: undefined };
+    if (error === undefined) waiting.resolve({ done: true, value: undefined });
+    else waiting.reject(error);
+  }
+}

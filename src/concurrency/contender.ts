@@ -1,0 +1,240 @@
+/** What `Mutex` and `Election` share: a key in the queue. The session with the oldest key holds the lock, or leads. */
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
+import type { Revision } from "../base/ids.ts";
+import { bytesOf } from "../client/kv.ts";
+import type { ClientView } from "../client/namespace.ts";
+import {
+  asking,
+  isQueueKeyLost,
+  NAMED,
+  type QueueKey,
+  type QueueKind,
+  queueKeyOf,
+  requireSameName,
+  type Sought,
+  sessionLost,
+} from "../lock-queue/queue.ts";
+import type { Wait, WaitOptions } from "../lock-queue/retry.ts";
+import { resumed, type Stay, TIDY_MS, Waiters } from "../lock-queue/waiters.ts";
+import type { ResponseHeader } from "../protocol/key-value.ts";
+import { Bounds } from "./call-context.ts";
+import { type Confirmation, Ownership } from "./ownership.ts";
+import type { Session } from "./session.ts";
+
+/** The `Mutex` and `Election` objects of one session may have the same key, so they share one `Waiters`. */
+const waiters = new WeakMap<Session, Waiters>();
+
+/** A `lock()` or `campaign()` in flight. */
+interface Entering {
+  readonly wait: Bounds;
+  /** Resolves when the call is over, with its error if it failed. */
+  readonly ended: Deferred<unknown>;
+  /** The call's key, once it is in the queue. */
+  stay?: Stay;
+  /** `leave` has ended the call. */
+  isResigned?: true;
+}
+
+export class Standing {
+  readonly session: Session;
+  readonly queueKey: QueueKey;
+  /** The newest ownership. It may be over. */
+  ownership: Ownership | undefined;
+  readonly #waiters: Waiters;
+  #entering: Entering | undefined;
+  #turn: { readonly stay: Stay; readonly header: ResponseHeader | undefined } | undefined;
+  #leaving: { readonly stay: Stay; readonly done: Promise<boolean> } | undefined;
+
+  /** Throws `INVALID_REQUEST` for an empty name. */
+  constructor(session: Session, name: string | Uint8Array, kind: QueueKind) {
+    this.session = session;
+    this.queueKey = queueKeyOf(bytesOf(name, `name of ${NAMED[kind]}`), kind, session.lease);
+    this.#waiters = waiters.get(session) ?? new Waiters();
+    waiters.set(session, this.#waiters);
+  }
+
+  /** The key's create revision while this object holds the lock or leads. */
+  get token(): Revision | undefined {
+    return this.#turn?.stay.sharedKey.token;
+  }
+
+  /** The header of the answer that showed that this object holds the lock or leads. */
+  get header(): ResponseHeader | undefined {
+    return this.#turn?.header;
+  }
+
+  get isEntering(): boolean {
+    return this.#entering !== undefined;
+  }
+
+  get signal(): AbortSignal {
+    return this.ownership?.signal ?? AbortSignal.abort(this.#notHeld());
+  }
+
+  assertHeld(): void {
+    if (this.ownership === undefined) throw this.#notHeld();
+    this.ownership.assertHeld();
+  }
+
+  #notHeld(): StoreError {
+    return new StoreError(this.queueKey.kind === "lock" ? "LOCK_RELEASED" : "ELECTION_NOT_LEADER");
+  }
+
+  /**
+   * Takes over the leadership of an earlier `Election` object, without a check that the key still leads. `token` is the
+   * key's create revision.
+   */
+  resume(token: Revision): void {
+    this.#turn = { stay: resumed(this.queueKey, token), header: undefined };
+    this.#own(token, { revision: token, sentAt: this.session.client.host.clock.now() });
+  }
+
+  /** Called when the lock or the leadership is known to be lost. */
+  lose(): void {
+    if (this.#turn === undefined) return;
+    this.#turn = undefined;
+    this.ownership?.deleted();
+  }
+
+  #own(token: Revision, confirmation: Confirmation): void {
+    // A second `lock()` of the holder changes nothing.
+    if (this.ownership?.token === token && !this.ownership.signal.aborted) return;
+    this.ownership = new Ownership(this.session, this.queueKey.key, token, confirmation);
+  }
+
+  /** `take` waits for the lock or the leadership. `tryTake` returns false if another session has it. */
+  async enter(value: Uint8Array, options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
+    const { session, queueKey } = this;
+    const { client, signal } = session;
+    session.assertHeld();
+    using wait = new Bounds(client, options, signal);
+    const entering: Entering = { wait, ended: deferred() };
+    this.#entering = entering;
+    // If the call succeeds, its last request has confirmed the key.
+    let sentAt = 0;
+    try {
+      const turn = await this.#waiters[how](queueKey, value, {
+        wait,
+        lasting: (tidying = {}) => new Bounds(client, tidying, signal),
+        send: (request, call) => {
+          sentAt = client.host.clock.now();
+          return client.request(request, call);
+        },
+        deletion: (sought) => deletion(client, sought, wait),
+        mayWaitFor: requireSameName,
+        entered: (stay) => {
+          entering.stay = stay;
+          // If the key was deleted and written again, this object has lost the lock or the leadership that it had.
+          if (this.token !== stay.sharedKey.token) this.lose();
+        },
+      });
+      session.assertHeld();
+      if (turn === undefined) {
+        this.lose();
+        return false;
+      }
+      const before = this.#turn;
+      this.#turn = turn;
+      if (before !== undefined) this.#waiters.drop(before.stay);
+      if (entering.isResigned) throw new StoreError("ELECTION_NOT_LEADER");
+      this.#own(turn.stay.sharedKey.token, { revision: turn.header.revision, sentAt });
+      return true;
+    } catch (error) {
+      entering.ended.resolve(error);
+      if (entering.isResigned && StoreError.is(error)) throw resigned(error);
+      if (isQueueKeyLost(error)) this.lose();
+      if (StoreError.is(error, "LEASE_NOT_FOUND")) throw sessionLost(queueKey.kind, queueKey.lease, error);
+      throw error;
+    } finally {
+      entering.ended.resolve(undefined);
+      this.#entering = undefined;
+    }
+  }
+
+  /**
+   * Deletes the key, and ends a call that still waits for it. Returns whether the key still existed when this call began,
+   * or `undefined` if this object had no key. If `options` end the wait first, throws with outcome "unknown". The
+   * deletion then goes on until a member answers or the session ends.
+   */
+  async leave(options: WaitOptions): Promise<boolean | undefined> {
+    const entering = this.#entering;
+    const held = this.#turn?.stay;
+    if (held === undefined && entering === undefined) return undefined;
+    const { client, signal } = this.session;
+    const wasAlive = !signal.aborted;
+    using wait = new Bounds(client, { ...options, timeoutMs: options.timeoutMs ?? TIDY_MS });
+    wait.throwIfEnded();
+    const wasDeleted = this.ownership?.isDeleted === true;
+    // Another process takes over as soon as the key is deleted, so the signal aborts before that.
+    this.ownership?.end(this.#notHeld());
+    if (entering === undefined) return (await this.#delete(held!, wait, wasAlive)) && !wasDeleted;
+
+    entering.isResigned = true;
+    entering.wait.end(new StoreError("CANCELLED"));
+    // The call may have won at the last moment. Its key must go even if this caller stops waiting.
+    const left = entering.ended.promise.then(async (error) => {
+      const stay = this.#turn?.stay ?? entering.stay;
+      if (stay !== undefined) await this.#delete(stay, wait, wasAlive);
+      else if (StoreError.is(error) && error.outcome === "unknown") throw error;
+    });
+    await wait.until(left).catch((error: unknown) => {
+      throw forCaller(error, "unknown");
+    });
+    return true;
+  }
+
+  async #delete(stay: Stay, wait: Bounds, wasAlive: boolean): Promise<boolean> {
+    const { client, signal } = this.session;
+    const leaving = this.#leaving?.stay === stay ? this.#leaving.done : this.#leave(stay);
+    this.#leaving = { stay, done: leaving };
+    try {
+      return await wait.until(leaving);
+    } catch (error) {
+      if (wait.ended !== undefined) throw forCaller(wait.ended, "unknown");
+      this.#leaving = undefined;
+      if (!signal.aborted) throw error;
+    }
+    // The session has ended, but its lease may still keep the key, so delete the key now.
+    const had = await this.#leave(stay, wait).catch((error: unknown) => {
+      // The first attempts may have deleted it.
+      throw forCaller(error, "unknown");
+    });
+    // If the lease has ended because no member answered in time, the key existed until then.
+    return had || (wasAlive && client.host.clock.now() >= this.session.deadline);
+  }
+
+  /** Without `wait`, repeats the deletion for as long as the session lives. */
+  async #leave(stay: Stay, wait?: Bounds): Promise<boolean> {
+    const { client, signal } = this.session;
+    using lasting = new Bounds(client, {}, signal);
+    const ask = asking(wait ?? lasting, (request, call) => client.request(request, call));
+    const had = await this.#waiters.leave(stay, ask, wait === undefined);
+    if (this.#turn?.stay === stay) this.#turn = undefined;
+    return had;
+  }
+}
+
+function resigned(cause: StoreError): StoreError {
+  const message = "election: the candidate has resigned";
+  return new StoreError("ELECTION_NOT_LEADER", { message, outcome: cause.outcome, cause });
+}
+
+function deletion(client: ClientView, sought: readonly Sought[], wait: Wait): Promise<Uint8Array | undefined> {
+  return wait.persist(async ({ signal }) => {
+    const watches = sought.map(({ from, key }) => client.watch(key, { startRevision: from, noPut: true, signal }));
+    try {
+      return await Promise.race(
+        watches.map(async (watch, i) => {
+          for await (const { events } of watch) if (events.length > 0) return sought[i]!.key;
+          return undefined;
+        }),
+      );
+    } catch (error) {
+      if (StoreError.is(error, "COMPACTED")) return undefined;
+      throw error;
+    } finally {
+      for (const watch of watches) void watch.close();
+    }
+  });
+}

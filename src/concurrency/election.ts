@@ -1,0 +1,261 @@
+import { equalBytes, ownBytes } from "../base/bytes.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import { type Revision, revision } from "../base/ids.ts";
+import { Printable } from "../base/printable.ts";
+import { check, object, positive, type Shape, textOrBytes } from "../base/validate.ts";
+import {
+  bytesOf,
+  CALL_OPTIONS,
+  type GetOptions,
+  type RequestOptions,
+  SIGNAL_OPTION,
+  type StoredKeyValue,
+} from "../client/kv.ts";
+import { iterate } from "../client/loops.ts";
+import type { ClientView } from "../client/namespace.ts";
+import { op } from "../client/txn.ts";
+import { createdAt, isNewLeader, prefixOf } from "../lock-queue/queue.ts";
+import type { ResponseHeader } from "../protocol/key-value.ts";
+import type { Compare } from "../protocol/requests.ts";
+import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { Standing } from "./contender.ts";
+import { type Session, sessionShape } from "./session.ts";
+
+/** The leader: the oldest key in the queue. */
+const FIRST: GetOptions = { prefix: true, sort: { by: "create", order: "ascend" }, limit: 1 };
+
+const RESUMED: Shape<Parameters<typeof Election.resume>[2]> = object(
+  { key: textOrBytes, token: positive },
+  "key",
+  "token",
+);
+
+/** The current leader of an election. */
+export interface LeaderAnswer {
+  readonly header: ResponseHeader;
+  /** The leader's key. Its value is what the leader proclaims. */
+  readonly kv: StoredKeyValue;
+}
+
+/**
+ * One candidate in an election. Candidates wait in a queue: the oldest leads until it resigns or its session ends.
+ * Programs that use etcd's own packages can stand in the same election.
+ *
+ * **After a pause, a leader may not know yet that another candidate leads now.** To keep its late writes out, put them
+ * in a transaction with the condition `isLeader()`. Other systems can check `token`: each leader has a higher token
+ * than all leaders before.
+ *
+ * @example
+ * await using session = await Session.open(client, { ttl: 10 });
+ * const election = new Election(session, "scheduler");
+ * await election.campaign("node-1", { signal });
+ * while (!election.signal.aborted) await client.txn().if(election.isLeader()).then(op.put("tick", "...")).commit();
+ */
+export class Election extends Printable {
+  /** The session. When it ends, the leadership ends too. */
+  readonly session: Session;
+  /** The candidate's key: `<name>/<lease in hexadecimal>`. */
+  readonly key: Uint8Array;
+  readonly #standing: Standing;
+  /** The header of the last proclamation. */
+  #proclaimed: ResponseHeader | undefined;
+
+  /** Writes nothing yet: `campaign()` enters the election. Throws `INVALID_REQUEST` if the name is empty. */
+  constructor(session: Session, name: string | Uint8Array) {
+    super();
+    check(sessionShape, session, "session");
+    this.session = session;
+    this.#standing = new Standing(session, name, "election");
+    this.key = this.#standing.queueKey.key;
+  }
+
+  /**
+   * Continues a leadership that an earlier `Election` with the same lease has won. The next `proclaim` shows whether
+   * that candidate still leads. Throws `INVALID_REQUEST` if `key` does not belong to this session.
+   */
+  static resume(
+    session: Session,
+    name: string | Uint8Array,
+    leader: { readonly key: string | Uint8Array; readonly token: number },
+  ): Election {
+    const election = new Election(session, name);
+    check(RESUMED, leader, "leader");
+    if (!equalBytes(bytesOf(leader.key, "leader key"), election.key)) {
+      throw malformedRequest("the leader key belongs to another election or another session");
+    }
+    election.#standing.resume(revision(leader.token));
+    return election;
+  }
+
+  /** The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. `signal` shows a loss. */
+  get token(): Revision | undefined {
+    return this.#standing.token;
+  }
+
+  /** The header of the answer that made this candidate the leader, or of its last proclamation. */
+  get header(): ResponseHeader | undefined {
+    return this.#proclaimed ?? this.#standing.header;
+  }
+
+  /**
+   * Aborts when this candidate no longer leads: with `ELECTION_NOT_LEADER` when `resign` begins, and with `SESSION_LOST`
+   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new leadership has a new signal, so
+   * read it after `campaign()`. While this candidate does not lead, the signal is aborted.
+   */
+  get signal(): AbortSignal {
+    return this.#standing.signal;
+  }
+
+  /** Throws the reason of `signal` if the leadership may be lost. It checks the clock, and sends no request. */
+  assertHeld(): void {
+    this.#standing.assertHeld();
+  }
+
+  /**
+   * Enters the election with this value and waits until this candidate leads. If it leads already, only the value
+   * changes.
+   *
+   * Throws `SESSION_LOST` if the session ends during the wait. Throws `ELECTION_NOT_LEADER` if `resign()` is called, or
+   * if somebody deletes the candidate's key. You can campaign again then, because the session still lives. Throws
+   * `CANCELLED` if `signal` aborts, and `DEADLINE_EXCEEDED` after `timeoutMs`. The candidate then leaves the queue.
+   */
+  async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
+    check(CALL_OPTIONS, options);
+    if (this.#standing.isEntering) throw malformedRequest("an earlier campaign() on this Election still waits");
+    await this.#standing.enter(bytesOf(value, "value"), options, "take");
+    this.#proclaimed = undefined;
+  }
+
+  /**
+   * Changes the leader's value. Throws `ELECTION_NOT_LEADER` if this candidate no longer leads. Also throws the errors
+   * of a write. After an error with outcome "unknown", the value may have changed, or may still change.
+   */
+  async proclaim(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
+    check(CALL_OPTIONS, options);
+    const bytes = bytesOf(value, "value");
+    const { token } = this;
+    if (token === undefined) throw new StoreError("ELECTION_NOT_LEADER");
+    const { client, lease } = this.session;
+    this.session.assertHeld();
+    const { succeeded, header } = await client
+      .txn(options)
+      .if(createdAt(this.key, token))
+      .then(op.put(this.key, bytes, { lease }))
+      .commit();
+    if (!succeeded) {
+      if (this.token === token) this.#standing.lose();
+      throw new StoreError("ELECTION_NOT_LEADER");
+    }
+    if (this.token === token) this.#proclaimed = header;
+  }
+
+  /**
+   * Gives up the leadership or the place in the queue, so that the next candidate leads. Returns false if this
+   * candidate was not in the queue. Throws the same errors as `Mutex.unlock`.
+   */
+  async resign(options: WaitOptions = {}): Promise<boolean> {
+    check(CALL_OPTIONS, options);
+    return (await this.#standing.leave(options)) ?? false;
+  }
+
+  /** A condition for `txn().if()`: true while this candidate leads. Throws `ELECTION_NOT_LEADER` if it does not. */
+  isLeader(): Compare {
+    const { token } = this;
+    if (token === undefined) throw new StoreError("ELECTION_NOT_LEADER");
+    return createdAt(this.key, token);
+  }
+
+  /** Reads who leads now. Throws `ELECTION_NO_LEADER` if nobody does. */
+  async leader(options: RequestOptions = {}): Promise<LeaderAnswer> {
+    check(CALL_OPTIONS, options);
+    return leaderOf(this.session.client, this.#standing.queueKey.prefix, options);
+  }
+
+  /** Follows who leads, as `observeElection` does. You need not be a candidate. */
+  observe(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncGenerator<LeaderAnswer, void, undefined> {
+    check(SIGNAL_OPTION, options);
+    return observe(this.session.client, this.#standing.queueKey.prefix, options);
+  }
+}
+
+async function leaderOf(client: ClientView, prefix: Uint8Array, options: RequestOptions): Promise<LeaderAnswer> {
+  const { header, kvs } = await client.get(prefix, { ...FIRST, ...options });
+  const kv = kvs[0];
+  if (kv === undefined) throw new StoreError("ELECTION_NO_LEADER");
+  return { header, kv };
+}
+
+/**
+ * Reports the leader of an election and its value: first the current leader, then each change. While nobody leads, the
+ * loop waits. A slow reader may miss some leaders, but not the newest one. The iteration ends when you leave the loop or call `return()`.
+ * If `signal` aborts, it rejects with `CANCELLED`.
+ *
+ * @example
+ * for await (const { kv } of observeElection(client, "scheduler", { signal })) console.log("leader:", kv.text());
+ */
+export function observeElection(
+  client: ClientView,
+  name: string | Uint8Array,
+  options: { readonly signal?: AbortSignal | undefined } = {},
+): AsyncGenerator<LeaderAnswer, void, undefined> {
+  check(clientShape, client, "client");
+  check(SIGNAL_OPTION, options);
+  return observe(client, prefixOf(bytesOf(name, "name of an election"), "election"), options);
+}
+
+function observe(
+  client: ClientView,
+  prefix: Uint8Array,
+  { signal }: { readonly signal?: AbortSignal | undefined },
+): AsyncGenerator<LeaderAnswer, void, undefined> {
+  return iterate(client.host.clock, signal, (stop) => leaders(client, prefix, stop));
+}
+
+async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSignal): AsyncGenerator<[LeaderAnswer]> {
+  using bounds = new Bounds(client, { signal });
+  let sent: Pick<StoredKeyValue, "key" | "modRevision"> | undefined;
+  for (;;) {
+    const { header, kvs } = await bounds.persist((call) => client.get(prefix, { ...FIRST, ...call }));
+    let at = kvs[0] === undefined ? undefined : { header, kv: kvs[0], next: header.revision + 1 };
+    try {
+      at ??= await firstPut(client, prefix, header.revision, bounds);
+      // After a lost watch, do not report the same leader and value again.
+      const isNew = isNewLeader(sent, at.kv);
+      // The caller may change the bytes that it gets.
+      const key = ownBytes(at.kv.key);
+      sent = { key, modRevision: at.kv.modRevision };
+      if (isNew) yield [{ header: at.header, kv: at.kv }];
+      await using watch = client.watch(key, { startRevision: at.next, signal: bounds.signal });
+      leads: for await (const batch of watch) {
+        for (const { type, kv } of batch.events) {
+          if (type === "delete") break leads;
+          sent = { key, modRevision: kv.modRevision };
+          yield [{ header: batch.header, kv }];
+        }
+      }
+    } catch (error) {
+      // After `COMPACTED`, changes are lost, so read the current leader again at once.
+      if (!StoreError.is(error, "COMPACTED")) await bounds.pauseAfter(error);
+    }
+  }
+}
+
+/** Waits for the first candidate of an election that has none. */
+async function firstPut(
+  client: ClientView,
+  prefix: Uint8Array,
+  from: Revision,
+  bounds: Bounds,
+): Promise<{ readonly header: ResponseHeader; readonly kv: StoredKeyValue; readonly next: number }> {
+  await using watch = client.watch(prefix, {
+    prefix: true,
+    startRevision: from,
+    noDelete: true,
+    signal: bounds.signal,
+  });
+  for await (const { header, events } of watch) {
+    const kv = events[0]?.kv;
+    if (kv !== undefined) return { header, kv, next: kv.modRevision + 1 };
+  }
+  throw new StoreError("CANCELLED");
+}

@@ -1,0 +1,189 @@
+/** Keeps a key registered for as long as its process lives. */
+import { onceAborted } from "../base/abort.ts";
+import { StoreError } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
+import { check } from "../base/validate.ts";
+import { bytesOf } from "../client/kv.ts";
+import type { ClientView } from "../client/namespace.ts";
+import { compare, op } from "../client/txn.ts";
+import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { followKey } from "./follow-key.ts";
+import { HOLD_OPTIONS, type HoldOptions, TTL } from "./lock.ts";
+import { Session } from "./session.ts";
+
+/** The key of a process that is running. `present` makes it, and `close` deletes it. */
+export class Presence implements AsyncDisposable {
+  readonly #client: ClientView;
+  readonly #key: Uint8Array;
+  readonly #ttl: number;
+  readonly #closed = new AbortController();
+  readonly #lost = new AbortController();
+  #value: Uint8Array;
+  #session: Session | undefined;
+  /** Resolves when the key is registered. Rejects if that is impossible. */
+  #registered: Promise<Session> | undefined;
+  /** Resolves when all earlier calls of `set` have ended. */
+  #setting: Promise<void> = Promise.resolve();
+
+  /** @internal */
+  constructor(client: ClientView, key: Uint8Array, value: Uint8Array, ttl: number) {
+    this.#client = client;
+    this.#key = key;
+    this.#value = value;
+    this.#ttl = ttl;
+  }
+
+  /**
+   * Aborts when the key cannot be registered again. The reason of the signal is the error, such as `PERMISSION_DENIED`
+   * or `NO_SPACE`. It is `SESSION_LOST` if another process has registered the key.
+   */
+  get signal(): AbortSignal {
+    return this.#lost.signal;
+  }
+
+  /**
+   * Changes the value. Throws `SESSION_LOST` if another process has registered the key, and the errors of a write. If
+   * the write was rejected, the key keeps its old value.
+   */
+  async set(value: string | Uint8Array): Promise<void> {
+    const after = bytesOf(value, "value");
+    // Calls run one after the other, so that the last one wins.
+    const setting = this.#setting.then(() => this.#change(after));
+    this.#setting = setting.catch(() => {});
+    await setting;
+  }
+
+  async #change(value: Uint8Array): Promise<void> {
+    using closing = new Bounds(this.#client, {}, this.#closed.signal);
+    for (;;) {
+      const session = await closing.until(this.#registered!);
+      // The lease of a lost session may still exist. Do not put the key on it, because the key would end with it.
+      using bounds = new Bounds(this.#client, { signal: closing.signal }, session.signal);
+      try {
+        const isOurs = compare.lease(this.#key, "=", session.lease);
+        const put = op.put(this.#key, value, { lease: session.lease });
+        const change = (call: WaitOptions) => this.#client.txn(call).if(isOurs).then(put).commit();
+        if ((await bounds.persist(change)).succeeded) {
+          this.#value = value;
+          return;
+        }
+      } catch (error) {
+        if (!StoreError.is(error, "LEASE_NOT_FOUND") && !StoreError.is(error, "SESSION_LOST")) throw error;
+      }
+      // The key or the lease is gone, or another process has registered the key. The end of the session starts the next
+      // registration, which finds out.
+      session.orphan();
+    }
+  }
+
+  /**
+   * Deletes the key and ends. Never rejects: if no member answers, the key is deleted after `ttl` seconds. Safe to call
+   * twice.
+   */
+  async close(): Promise<void> {
+    this.#closed.abort(new StoreError("CANCELLED"));
+    await this.#session?.[Symbol.asyncDispose]();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  /**
+   * `before` is the lease of the lost session.
+   *
+   * @internal
+   */
+  register(bounds: Bounds, before?: LeaseId): Promise<Session> {
+    this.#registered = this.#register(bounds, before);
+    return this.#registered;
+  }
+
+  async #register(bounds: Bounds, before?: LeaseId): Promise<Session> {
+    for (;;) {
+      const session = await bounds.persist((call) => Session.open(this.#client, { ttl: this.#ttl, ...call }));
+      this.#session = session;
+      let revision: number;
+      try {
+        this.#closed.signal.throwIfAborted();
+        revision = await this.#put(session.lease, bounds, before);
+      } catch (error) {
+        // If the caller has given up, orphan the session, so that disposing of it waits only briefly for an answer.
+        if (bounds.ended !== undefined) session.orphan();
+        await session[Symbol.asyncDispose]();
+        if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
+        throw error;
+      }
+      const stopFollowing = followKey(session, {
+        key: this.#key,
+        revision,
+        isOurs: ({ lease }) => lease === session.lease,
+        // The lease has no key any more. The end of its session starts the next registration.
+        lost: () => void session[Symbol.asyncDispose](),
+      });
+      onceAborted(session.signal, () => {
+        stopFollowing();
+        void this.#again(session.lease);
+      });
+      return session;
+    }
+  }
+
+  async #again(before: LeaseId): Promise<void> {
+    if (this.#closed.signal.aborted) return;
+    using bounds = new Bounds(this.#client, {}, this.#closed.signal);
+    await this.register(bounds, before).catch((error: unknown) => {
+      if (!this.#closed.signal.aborted) this.#lost.abort(error);
+    });
+  }
+
+  /**
+   * The first registration replaces an older key. Later ones do not replace the key of another process. Returns a
+   * revision at which the key was on the lease.
+   */
+  async #put(lease: LeaseId, bounds: Bounds, before: LeaseId | undefined): Promise<number> {
+    const [client, key, value] = [this.#client, this.#key, this.#value];
+    if (before === undefined)
+      return (await bounds.persist((call) => client.put(key, value, { lease, ...call }))).revision;
+    for (;;) {
+      const [found] = (await bounds.persist((call) => client.get(key, call))).kvs;
+      if (found !== undefined && found.lease !== before && found.lease !== lease) {
+        throw new StoreError("SESSION_LOST", { message: "quorate: another process has registered the key" });
+      }
+      const isSame = compare.modRevision(key, "=", found?.modRevision ?? 0);
+      const put = op.put(key, value, { lease });
+      const { succeeded, revision } = await bounds.persist((call) => client.txn(call).if(isSame).then(put).commit());
+      if (succeeded) return revision;
+    }
+  }
+}
+
+/**
+ * Registers `key` until you call `close()` on the result, or until this process dies.
+ *
+ * For this, `present` opens a session of its own. The session is lost if the process is suspended or cut off for longer
+ * than `ttl`. `present` then opens a new session and puts the key again, unless another process has registered the key
+ * meanwhile. It does the same if somebody deletes the key. For these checks, which `set` makes too, the user needs
+ * permission to read the key.
+ *
+ * `signal` and `timeoutMs` apply to the first registration. Throws `INVALID_REQUEST`, `CANCELLED`, `DEADLINE_EXCEEDED`,
+ * and the errors of a write.
+ *
+ * @example
+ * await using here = await present(client, "services/web/7", "10.0.0.7:8080");
+ * await here.set("10.0.0.7:8081");
+ */
+export async function present(
+  client: ClientView,
+  key: string | Uint8Array,
+  value: string | Uint8Array,
+  options: HoldOptions = {},
+): Promise<Presence> {
+  check(clientShape, client, "client");
+  check(HOLD_OPTIONS, options);
+  const { ttl = TTL, signal, timeoutMs } = options;
+  const presence = new Presence(client, bytesOf(key, "key"), bytesOf(value, "value"), ttl);
+  using bounds = new Bounds(client, { signal, timeoutMs });
+  await presence.register(bounds);
+  return presence;
+}

@@ -1,0 +1,87 @@
+/**
+ * Notices when somebody else deletes a key that a session relies on. The lease does not show that: it lives on.
+ *
+ * A watch reports the change at once. But a watch can stall without an error, for example on a partitioned member. So a
+ * linearizable read also confirms the key three times within each TTL (docs/internals/decisions/0039).
+ */
+import { StoreError } from "../base/errors.ts";
+import type { KeyValue } from "../protocol/key-value.ts";
+import { Bounds } from "./call-context.ts";
+import type { Session } from "./session.ts";
+
+/** Most locks are released sooner than this, and then cost no watch. The watch still gets all earlier changes. */
+const WATCH_AFTER_MS = 50;
+const RETRY_MS = 100;
+/** One read may take a third of the TTL, but at most this long, so that another member can still be asked. */
+const READ_MS_MAX = 5_000;
+
+export interface FollowedKey {
+  readonly key: Uint8Array;
+  /** The key was as wanted at this revision. */
+  readonly revision: number;
+  /** Whether the key, if it exists, is as wanted. */
+  readonly isOurs: (kv: KeyValue) => boolean;
+  /** Called after each read that found the key as wanted, with the time at which the read was sent. */
+  readonly confirmed?: (sentAt: number) => void;
+  /** Called once, if the key is deleted or no longer as wanted. */
+  readonly lost: () => void;
+}
+
+/** Follows the key until it is lost or the session ends. Returns a function that stops earlier. */
+export function followKey(session: Session, followed: FollowedKey): () => void {
+  let bounds: Bounds | undefined;
+  const timer = session.client.host.clock.after(WATCH_AFTER_MS, () => {
+    bounds = new Bounds(session.client, {}, session.signal);
+    void follow(session, followed, bounds);
+  });
+  return () => {
+    timer.cancel();
+    bounds?.end(new StoreError("CANCELLED"));
+  };
+}
+
+async function follow({ client, ttl }: Session, followed: FollowedKey, bounds: Bounds): Promise<void> {
+  using _ = bounds;
+  const { key, isOurs } = followed;
+  const { clock } = client.host;
+  const { signal } = bounds;
+  const intervalMs = (ttl * 1_000) / 3;
+  let isWatching = false;
+
+  const check = (kv: KeyValue | undefined): void => {
+    if (signal.aborted || (kv !== undefined && isOurs(kv))) return;
+    bounds.end(new StoreError("CANCELLED"));
+    followed.lost();
+  };
+  const watch = async (after: number): Promise<void> => {
+    isWatching = true;
+    try {
+      for await (const { events } of client.watch(key, { startRevision: after + 1, signal })) {
+        for (const { type, kv } of events) check(type === "put" ? kv : undefined);
+      }
+    } catch {
+      // For example `COMPACTED`. The next read shows what was missed, and starts a new watch.
+    }
+    isWatching = false;
+  };
+
+  void watch(followed.revision);
+  let readAt = clock.now() - WATCH_AFTER_MS + intervalMs;
+  for (;;) {
+    await bounds.pause(readAt - clock.now());
+    if (signal.aborted) return;
+    const sentAt = clock.now();
+    try {
+      const call = { signal, timeoutMs: Math.min(intervalMs, READ_MS_MAX) };
+      // Not `keysOnly`: etcd 3.7 then leaves out the lease.
+      const { header, result } = await client.request({ kind: "range", key }, call, "urgent");
+      check(result.kvs[0]);
+      if (signal.aborted) return;
+      followed.confirmed?.(sentAt);
+      if (!isWatching) void watch(header.revision);
+      readAt = sentAt + intervalMs;
+    } catch (error) {
+      readAt = clock.now() + (StoreError.is(error, "PERMISSION_DENIED") ? intervalMs : RETRY_MS);
+    }
+  }
+}

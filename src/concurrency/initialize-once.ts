@@ -1,0 +1,115 @@
+import { onceAborted } from "../base/abort.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
+import { check, func, object, positive, type Shape } from "../base/validate.ts";
+import { bytesOf } from "../client/kv.ts";
+import type { ClientView } from "../client/namespace.ts";
+import { compare, op } from "../client/txn.ts";
+import { TTL_MAX } from "../protocol/requests.ts";
+import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from "./lock.ts";
+
+export interface InitializeOptions extends HoldOptions {
+  /**
+   * Seconds after which the key `name` is deleted, so that a later call runs `fn` again. Default: the key stays. For jobs
+   * that run at certain times: put the time into `name`, and give this option.
+   */
+  readonly forgetAfter?: number | undefined;
+}
+
+const OPTIONS: Shape<InitializeOptions> = object({ ...HOLD, forgetAfter: positive });
+
+/**
+ * Runs `fn` once for the whole cluster, however many processes call this. Calls that come while `fn` runs wait until it
+ * has finished. Later calls return at once. Returns true if this call has run `fn` and marked it as done.
+ *
+ * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. A `Mutex` of the
+ * same name makes sure that only one process runs `fn` at a time.
+ *
+ * If a process dies half-way, another one runs `fn` from the start. So `fn` must be safe to repeat, and its writes need
+ * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
+ * `SESSION_LOST` with outcome "unknown" if `fn` has run, but another process may have taken over before the key was
+ * written.
+ *
+ * `timeoutMs` and `signal` limit the wait for other processes. Once `fn` has returned, they do not prevent the write of
+ * the key. So **a return means that the job is finished**: if `fn` stops early because its `signal` has aborted, it must
+ * throw. Errors after `fn` has returned have the outcome "unknown".
+ *
+ * @example
+ * await initializeOnce(client, "setup/v1", async ({ isOwner }) => {
+ *   await client.txn().if(isOwner()).then(op.put("config/limit", "100")).commit();
+ * });
+ * const today = new Date().toISOString().slice(0, 10);
+ * await initializeOnce(client, `reports/${today}`, () => sendReport(today), { forgetAfter: 86_400 });
+ */
+export async function initializeOnce(
+  client: ClientView,
+  name: string | Uint8Array,
+  fn: (run: Held) => Promise<void> | void,
+  options: InitializeOptions = {},
+): Promise<boolean> {
+  check(clientShape, client, "client");
+  check(func(), fn, "the function of an initialization");
+  check(OPTIONS, options);
+  const { signal, timeoutMs, forgetAfter: ttl } = options;
+  const marker = bytesOf(name, "name of an initialization");
+  if (marker.length === 0) throw malformedRequest("an initialization needs a name");
+  // Otherwise only the record of the job would fail, and each call would run the job again.
+  if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
+  using bounds = new Bounds(client, { signal, timeoutMs });
+  const isDone = async (): Promise<boolean> =>
+    (await bounds.persist((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
+
+  if (await isDone()) return false;
+  for (;;) {
+    const lock = await takeLockWithin(client, marker, bounds, options);
+    lock.session.hasJob = true;
+    let recording: Promise<boolean> | undefined;
+    try {
+      if (await isDone()) return false;
+      // That read may have outlasted the lock. Then another process may be running the job.
+      if (lock.isLost) continue;
+      await fn(lock);
+      // The caller's limits are for waiting. They must not cancel the record of finished work, or it would run again.
+      recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
+    } finally {
+      if (recording === undefined) await lock[Symbol.asyncDispose]();
+    }
+    // In an outage, a caller that has given up waits only as long as the session lives. The record is retried without it.
+    const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
+    return await Promise.race([recording, outage]).catch(throwAfterJob);
+  }
+}
+
+function abortOf(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => onceAborted(signal, resolve));
+}
+
+/** Writes the marker, and retries until a member responds or the client closes. Returns whether it is this run's. */
+async function record(client: ClientView, marker: Uint8Array, lock: Held, ttl: number | undefined): Promise<boolean> {
+  using bounds = new Bounds(client, {});
+  const mine = String(lock.token);
+  const write = (lease: LeaseId | undefined) => (call: WaitOptions) =>
+    client
+      .txn(call)
+      .if(lock.isOwner(), compare.createRevision(marker, "=", 0))
+      .then(op.put(marker, mine, { lease }))
+      .else(op.get(marker))
+      .commit();
+  for (;;) {
+    const lease = ttl === undefined ? ttl : (await bounds.persist((call) => client.lease.grant(ttl, call))).id;
+    const written = await bounds.persist(write(lease)).catch((error: unknown) => {
+      // The new lease has expired during an outage.
+      if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
+    });
+    if (written === undefined) continue;
+    if (written.succeeded) return true;
+    // An earlier attempt may have written the key, but its response was lost. Otherwise another process has taken over.
+    const [found] = written.results[0].kvs;
+    if (lease !== undefined && found?.lease !== lease) await client.lease.revoke(lease).catch(() => {});
+    if (found !== undefined) return found.text() === mine;
+    throw new StoreError("SESSION_LOST", {
+      message: "quorate: the session was lost while initializing: another process may have taken over",
+    });
+  }
+}

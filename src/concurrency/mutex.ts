@@ -1,0 +1,127 @@
+import { encodeUtf8 } from "../base/bytes.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import type { Revision } from "../base/ids.ts";
+import { Printable } from "../base/printable.ts";
+import { check } from "../base/validate.ts";
+import { CALL_OPTIONS } from "../client/kv.ts";
+import { createdAt } from "../lock-queue/queue.ts";
+import type { ResponseHeader } from "../protocol/key-value.ts";
+import type { Compare } from "../protocol/requests.ts";
+import type { WaitOptions } from "./call-context.ts";
+import { Standing } from "./contender.ts";
+import { type Session, sessionShape } from "./session.ts";
+
+/**
+ * One lock, by name. Sessions wait for it in a queue, and the first session holds it. If the holder dies or is cut off,
+ * it loses the lock when its session ends.
+ *
+ * The session is the holder. Several `Mutex` objects of one session may hold the lock together, as in etcd, and the
+ * last `unlock` frees it. If two tasks of one process must exclude each other, give each its own session.
+ *
+ * **After a pause, a holder may not know yet that it has lost the lock.** To keep its late writes out, put them in a
+ * transaction with the condition `isOwner()`. Other systems can check `token`: each holder has a higher token than all
+ * holders before.
+ *
+ * @example
+ * await using session = await Session.open(client, { ttl: 10 });
+ * const mutex = new Mutex(session, "jobs/nightly");
+ * await mutex.lock({ signal });
+ * try {
+ *   await client.txn().if(mutex.isOwner()).then(op.put("report", "...")).commit();
+ * } finally {
+ *   await mutex.unlock();
+ * }
+ */
+export class Mutex extends Printable {
+  /** The session. When it ends, the lock is free. */
+  readonly session: Session;
+  /**
+   * The key in the queue: `<name>/<lease in hexadecimal>`. Its value names the process and its host, such as
+   * `4312@web-7`.
+   */
+  readonly key: Uint8Array;
+  readonly #standing: Standing;
+
+  /** Writes nothing yet: `lock()` takes the lock. Throws `INVALID_REQUEST` if the name is empty. */
+  constructor(session: Session, name: string | Uint8Array) {
+    super();
+    check(sessionShape, session, "session");
+    this.session = session;
+    this.#standing = new Standing(session, name, "lock");
+    this.key = this.#standing.queueKey.key;
+  }
+
+  /** The fencing token: the create revision of `key`. `undefined` before `lock()` and after `unlock()`. `signal` shows a loss. */
+  get token(): Revision | undefined {
+    return this.#standing.token;
+  }
+
+  /** The header of the answer that showed that this session has the lock. */
+  get header(): ResponseHeader | undefined {
+    return this.#standing.header;
+  }
+
+  /**
+   * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` begins, and with `SESSION_LOST`
+   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new acquisition has a new signal, so
+   * read it after `lock()`. While the lock is not held, the signal is aborted.
+   */
+  get signal(): AbortSignal {
+    return this.#standing.signal;
+  }
+
+  /** Throws the reason of `signal` if the lock may be lost. It checks the clock, and sends no request. */
+  assertHeld(): void {
+    this.#standing.assertHeld();
+  }
+
+  /**
+   * Waits for the lock. Lost connections and new leaders do not end the wait.
+   *
+   * Throws `SESSION_LOST` if the session ends during the wait. Throws `LOCK_RELEASED` if somebody deletes `key`. You
+   * can lock again then, because the session still lives. Throws `CANCELLED` if `signal` aborts, and
+   * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. Throws `INVALID_REQUEST` if a key below
+   * `<name>/` is on no lease, because such a key is data and not a lock, or if it belongs to a lock `<name>/<more>`.
+   */
+  async lock(options: WaitOptions = {}): Promise<void> {
+    check(CALL_OPTIONS, options);
+    await this.#enter(options, "take");
+  }
+
+  /** Takes the lock if it is free. Returns whether this session has the lock now. Throws the same errors as `lock`. */
+  async tryLock(options: WaitOptions = {}): Promise<boolean> {
+    check(CALL_OPTIONS, options);
+    return this.#enter(options, "tryTake");
+  }
+
+  /**
+   * Releases the lock, and returns whether it was still held. Throws `LOCK_RELEASED` if this `Mutex` has not taken the
+   * lock. Also throws the errors of a write. Without an answer, throws `DEADLINE_EXCEEDED` after `timeoutMs`, by
+   * default 5 seconds. The lock is then released as soon as a member can be reached. Call `unlock` again to wait for
+   * that.
+   */
+  async unlock(options: WaitOptions = {}): Promise<boolean> {
+    check(CALL_OPTIONS, options);
+    if (this.#standing.isEntering) throw new StoreError("LOCK_RELEASED");
+    const had = await this.#standing.leave(options);
+    if (had === undefined) throw new StoreError("LOCK_RELEASED");
+    return had;
+  }
+
+  /**
+   * A condition for `txn().if()` that is true while this session holds the lock. Throws `LOCK_RELEASED` if this `Mutex`
+   * has not taken the lock.
+   */
+  isOwner(): Compare {
+    const { token } = this;
+    if (token === undefined) throw new StoreError("LOCK_RELEASED");
+    return createdAt(this.key, token);
+  }
+
+  #enter(options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
+    if (this.#standing.isEntering) {
+      throw malformedRequest("an earlier lock() on this Mutex still waits: give each task its own Session and Mutex");
+    }
+    return this.#standing.enter(encodeUtf8(this.session.holder), options, how);
+  }
+}

@@ -1,0 +1,489 @@
+/**
+ * What may be wrong with a cluster, as a table: the limit, a sentence, what to do, and a command that helps. `quorate
+ * doctor`, `quorate top`, the leader's log and the web page use this table. The alerts for Prometheus have the same
+ * names and sentences, and a test compares them with the table.
+ */
+import { formatId, type MemberId } from "../base/ids.ts";
+import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
+import { isLoopback } from "../transport/address.ts";
+import type { Figures, MemberVitals } from "./stats.ts";
+
+/** The alert for Prometheus has this name with `Quorate` before it, such as `QuorateNoLeader`. */
+export type FindingId =
+  | "ClusterDown"
+  | "NoLeader"
+  | "Differs"
+  | "ApplyStalled"
+  | "Space"
+  | "KeyMemory"
+  | "DiskFull"
+  | "MemberDown"
+  | "Unstarted"
+  | "LeaderChanges"
+  | "SlowDisk"
+  | "SlowWrites"
+  | "BusyLoop"
+  | "MemberBehind"
+  | "LeaseRenewalsFail"
+  | "Descriptors"
+  | "CertificateEnds"
+  | "NoBackup"
+  | "Clock"
+  | "OneAddress"
+  | "Apart"
+  | "Silence"
+  | "TwoVoters"
+  | "Releases";
+
+export interface Finding {
+  readonly id: FindingId;
+  /** "critical": the cluster refuses writes or soon will, or gives wrong answers. */
+  readonly severity: "critical" | "warning";
+  /** The name of the member that has the problem. Absent if the whole cluster has it. */
+  readonly member?: string | undefined;
+  /** One sentence without a full stop. */
+  readonly text: string;
+  readonly action: string;
+  /** A command that helps. Some of its names and addresses are examples. */
+  readonly command: string;
+  /** Run the command on the machine of this member. Absent: run it anywhere. */
+  readonly on?: string | undefined;
+}
+
+/** A member that has answered. */
+interface Answering extends MemberVitals {
+  readonly now: Figures;
+}
+
+interface Cluster {
+  readonly all: readonly MemberVitals[];
+  readonly answering: readonly Answering[];
+  readonly revision: number;
+}
+
+interface Case {
+  readonly member?: MemberVitals | undefined;
+  readonly command: string;
+  /** The command must run on the member's machine. */
+  readonly isThere?: boolean;
+  /** The texts that replace other placeholders in the sentence, such as `{other}`. */
+  readonly words?: Readonly<Record<string, string>>;
+}
+
+export interface Row {
+  readonly severity: Finding["severity"];
+  /** The limit, in the unit of the alert's expression in Prometheus. */
+  readonly limit: number;
+  /** `{member}` and `{cluster}` are replaced by names. */
+  readonly text: string;
+  readonly action: string;
+  /** The metrics do not show this problem, so there is no alert for it. */
+  readonly isUnseen?: true;
+  readonly find: (cluster: Cluster, limit: number) => readonly Case[];
+}
+
+const DAY_MS = 86_400_000;
+const PID = "$(systemctl show -P MainPID quorate)";
+const START = "systemctl start quorate";
+const RESTART = "systemctl restart quorate";
+
+/** Makes a `find` that returns one case for each answering member for which `is` returns true. */
+function each(
+  is: (now: Figures, limit: number) => boolean,
+  command: string | ((member: Answering, cluster: Cluster) => string),
+  isThere: boolean = true,
+): Row["find"] {
+  return (cluster, limit) =>
+    cluster.answering
+      .filter(({ now }) => is(now, limit))
+      .map((member) => ({
+        ...{ member, isThere },
+        command: typeof command === "string" ? command : command(member, cluster),
+      }));
+}
+
+/** One case for the whole cluster if `is` is true, otherwise none. */
+function once(is: boolean, command: string, rest: Omit<Case, "command"> = {}): readonly Case[] {
+  return is ? [{ command, ...rest }] : [];
+}
+
+/** The worst first. */
+export const FINDINGS: Readonly<Record<FindingId, Row>> = {
+  ClusterDown: {
+    severity: "critical",
+    limit: 0,
+    text: "no member of {cluster} answers",
+    action: "Start the members. If they run, look at the network and their certificates.",
+    find: ({ answering }) => once(answering.length === 0, START),
+  },
+  NoLeader: {
+    severity: "critical",
+    limit: 0,
+    text: "{cluster} has no leader: nobody can write",
+    action:
+      "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone",
+    find: ({ all, answering }) => {
+      // A leader without a majority stops to lead only after a moment. But it cannot commit a write any more.
+      const voters = all.filter(({ member }) => !member.isLearner);
+      const isLost = 2 * voters.filter(({ now }) => now !== undefined).length <= voters.length;
+      return once(answering.length > 0 && (isLost || answering.every(({ now }) => now.isLeaderless === 1)), START);
+    },
+  },
+  Differs: {
+    severity: "critical",
+    limit: 0,
+    text: "{member} has another state hash than the other members, so its data may differ",
+    action:
+      "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
+    find: ({ answering }) =>
+      answering.flatMap((member) => {
+        // A learner has no vote here either.
+        const voters = answering.filter((one) => !one.member.isLearner);
+        const peers = voters.filter(({ now }) => isSame(now, member.now) !== undefined);
+        const others = peers.filter(({ now }) => isSame(now, member.now) === false);
+        // The majority is right. If there is none, the leader is.
+        const isWrong = 2 * others.length - peers.length + (member.now.isLeader === 1 ? 0 : 0.5) > 0;
+        return once(others.length > 0 && isWrong, `quorate member replace ${nameOf(member)}`, { member });
+      }),
+  },
+  ApplyStalled: {
+    severity: "critical",
+    limit: APPLY_LAG_MS_MAX / 1_000,
+    text: "a committed write has waited more than 5 s to be applied at {member}, so other requests wait too",
+    action:
+      "Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.",
+    find: each((now, limit) => now.applyLagMs > limit * 1_000, "quorate top", false),
+  },
+  Space: {
+    severity: "critical",
+    limit: 0.8,
+    text: "{member} has used more than 80 % of its quota",
+    action: "Delete keys and compact, or raise quotaBytes. A full store refuses writes.",
+    find: each(
+      (now, limit) => now.isFull === 1 || isAbove(now.dbSizeInUseBytes, now.quotaBytes, limit),
+      (_, { revision }) => `quorate compaction ${revision}`,
+      false,
+    ),
+  },
+  KeyMemory: {
+    severity: "critical",
+    limit: 0.8,
+    text: "the names and revisions of keys take more than 80 % of the memory that they may take at {member}",
+    action: "Delete keys and compact, or give the member more memory. At the limit it refuses writes.",
+    find: each(
+      (now, limit) => isAbove(now.keyBytes, now.keyQuotaBytes, limit),
+      (_, { revision }) => `quorate compaction ${revision}`,
+      false,
+    ),
+  },
+  DiskFull: {
+    severity: "critical",
+    limit: 1e9,
+    text: "less than 1 GB is left on the disk of {member}",
+    action: "Remove other files, or move the member to a larger disk. Without space the member stops.",
+    find: each((now, limit) => now.diskBytes > 0 && now.diskFreeBytes < limit, "journalctl --vacuum-size=100M"),
+  },
+  MemberDown: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} does not answer",
+    action: "Start the member. If its data is lost, replace it. If nobody needs it, remove it.",
+    find: ({ all }) =>
+      all
+        .filter(({ now, member }) => now === undefined && member.name !== "")
+        .map((member) => ({ member, isThere: true, command: START })),
+  },
+  Unstarted: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} was added and has never run",
+    action: "Start it with `join`, or remove it. Until then it counts for the majority.",
+    isUnseen: true,
+    find: ({ all }) =>
+      all
+        .filter(({ member }) => member.name === "")
+        .map((member) => ({ member, command: `quorate member remove ${formatId(member.member.id)}` })),
+  },
+  LeaderChanges: {
+    severity: "warning",
+    limit: 2,
+    text: "{cluster} changed its leader more than once in an hour",
+    action:
+      "An upgrade does this too. Otherwise look for slow disks, lost packets, and members that are short of processor time.",
+    find: ({ answering }, limit) =>
+      once(Math.max(0, ...answering.map(({ now }) => now.leaderChangesInHour)) >= limit, "quorate top"),
+  },
+  SlowDisk: {
+    severity: "warning",
+    limit: 0.1,
+    text: "log writes take more than 100 ms at {member}",
+    action: "Give the member a faster disk, or one that it shares with nobody.",
+    // On a busy machine, a write takes longer than the disk needs: it waits for a processor in its own thread, and then
+    // for the event loop. So subtract both waits.
+    find: each((now, limit) => now.slowFsyncsUs - 2 * now.slowLoopUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
+  },
+  SlowWrites: {
+    severity: "warning",
+    limit: 0.1,
+    text: "one write in a hundred takes more than 100 ms at {member}",
+    action: "Compare the time of log writes (QuorateSlowDisk) and the processor time of the members.",
+    find: each((now, limit) => now.slowWritesUs > limit * 1e6, "quorate top", false),
+  },
+  BusyLoop: {
+    severity: "warning",
+    limit: 0.1,
+    text: "the event loop of {member} is late by more than 100 ms",
+    action:
+      "Give the member a processor of its own. If it runs within your program, move long work to a worker thread.",
+    find: each((now, limit) => now.slowLoopUs > limit * 1e6, `renice -n -10 -p ${PID}`),
+  },
+  MemberBehind: {
+    severity: "warning",
+    limit: 5_000,
+    text: "{member} is more than 5,000 revisions behind",
+    action: "Look at its disk, its processor time and its network.",
+    // The members do not answer at the same moment, so a small delay looks like many revisions. Only report a member
+    // that also lacks what another member had a minute ago.
+    find: (cluster, limit) => {
+      const minuteAgo = Math.max(0, ...cluster.answering.map(({ now }) => now.revisionMinuteAgo));
+      const isBehind = ({ revision }: Figures): boolean => revision < minuteAgo && cluster.revision - revision > limit;
+      return each(isBehind, RESTART)(cluster, limit);
+    },
+  },
+  LeaseRenewalsFail: {
+    severity: "warning",
+    limit: 0.001,
+    text: "more than one lease renewal in a thousand fails in {cluster}",
+    action: "Clients lose locks and sessions. Look at the leader, and for clients that renew too late.",
+    find: ({ answering }, limit) => {
+      const failed = answering.reduce((sum, { now }) => sum + now.renewalsFailedLately, 0);
+      const renewed = answering.reduce((sum, { now }) => sum + now.renewedLately, 0);
+      return once(isAbove(failed, failed + renewed, limit), "quorate top");
+    },
+  },
+  Descriptors: {
+    severity: "warning",
+    limit: 0.8,
+    text: "{member} has few files and sockets left",
+    action: "Raise the limit (ulimit -n, LimitNOFILE), or look for programs that open a client for each request.",
+    find: each(
+      (now, limit) => isAbove(now.openFiles, now.filesMax, limit),
+      `printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && ${RESTART}`,
+    ),
+  },
+  CertificateEnds: {
+    severity: "warning",
+    limit: 14,
+    text: "the certificate that {member} shows to {shown_to} ends within 14 days",
+    action: "Run `quorate certs init` again and copy the folders. Nothing has to restart.",
+    find: ({ all, answering }, limit) => {
+      const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
+      return answering.flatMap((member) => {
+        const { time, clientCertificateEndsAt: clients, peerCertificateEndsAt: peers } = member.now;
+        return Object.entries({ clients, peers })
+          .filter(([, endsAt]) => endsAt > 0 && endsAt - time < limit * DAY_MS)
+          .map(([whom]) => ({ member, command, words: { shown_to: whom } }));
+      });
+    },
+  },
+  NoBackup: {
+    severity: "warning",
+    limit: 86_400,
+    text: "nobody has saved a backup of {cluster} for a day",
+    action:
+      "Run `systemctl status quorate-backup` to see why. If the cluster has users, the backup needs one with the role root.",
+    // Members forget earlier backups when they restart, and some clusters need none. So only report that backups have
+    // stopped.
+    find: ({ answering }, limit) => {
+      const last = Math.max(0, ...answering.map(({ now }) => now.lastBackupAt ?? 0));
+      const isOld = answering.some(({ now }) => now.time - last > limit * 1_000);
+      return once(last > 0 && isOld, "quorate snapshot save backup.snap");
+    },
+  },
+  Clock: {
+    severity: "warning",
+    limit: 1,
+    text: "the clocks of {cluster} differ by more than a second",
+    action:
+      "Let each machine set its clock by the network. Locks and leases do not depend on it, but certificates and logs do.",
+    find: ({ answering }, limit) => {
+      const ahead = answering.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
+      const middle = ahead[ahead.length >> 1] ?? 0;
+      const far = answering.filter(({ clockAheadMs }) => Math.abs(clockAheadMs - middle) > limit * 1_000);
+      const [member] = far;
+      return once(member !== undefined, "timedatectl set-ntp true", { member, isThere: true });
+    },
+  },
+  OneAddress: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} has the same address for clients as {other}",
+    action: "Give each member an address of its own (advertiseClientUrl), or clients reach only one of the two.",
+    isUnseen: true,
+    find: ({ all }) =>
+      all.flatMap((member, i) => {
+        const isSame = (other: MemberVitals): boolean =>
+          other.member.clientUrls.some((url) => member.member.clientUrls.includes(url));
+        const other = all.slice(0, i).find(isSame);
+        const command = `quorate server --name ${member.member.name} --advertise-client-url https://$(hostname -f):7400`;
+        return other === undefined ? [] : [{ member, isThere: true, command, words: { other: nameOf(other) } }];
+      }),
+  },
+  Apart: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} has no connection to {other}",
+    action: "Look at the network and the firewall between the two. If the third member fails, nobody can write.",
+    isUnseen: true,
+    find: ({ answering }) =>
+      answering.flatMap((member) =>
+        member.peers.flatMap(({ id, isConnected }) => {
+          const other = answering.find((one) => one.member.id === id);
+          // Both members miss this connection. Report it for one of them.
+          if (isConnected || other === undefined || member.member.id > id) return [];
+          const { hostname, port } = addressOf(other.member.peerUrls[0]);
+          return [{ member, isThere: true, command: `nc -vz ${hostname} ${port}`, words: { other: nameOf(other) } }];
+        }),
+      ),
+  },
+  Silence: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} often hears nothing more from another member soon after they have connected",
+    action:
+      "If only small values can be written, packets above a certain size get lost. Then give the network device a smaller MTU, as a tunnel on the way needs it.",
+    isUnseen: true,
+    find: each((now, limit) => now.silentPeers > limit, "ip link set dev eth0 mtu 1280"),
+  },
+  TwoVoters: {
+    severity: "warning",
+    limit: 0,
+    text: "{cluster} has two members with a vote: if one fails, nobody can write",
+    action: "Add a third member.",
+    isUnseen: true,
+    find: ({ all }) =>
+      once(
+        all.filter(({ member }) => !member.isLearner).length === 2,
+        "quorate member add n3 --peer-urls https://n3.example.org:7401",
+      ),
+  },
+  Releases: {
+    severity: "warning",
+    limit: 0,
+    text: "{member} runs release {its}, and others run {newest}",
+    action: "Finish the upgrade, one member after the other.",
+    isUnseen: true,
+    find: ({ answering }) => {
+      // Of two builds of one release, the newer one belongs to the member that was started last.
+      const byBuild = (a: Answering, b: Answering): number =>
+        byRelease(a.version, b.version) || a.now.startedAt - b.now.startedAt;
+      const newest = [...answering].sort(byBuild).at(-1)?.version ?? "";
+      return answering
+        .filter(({ version }) => version !== newest)
+        .map((member) => ({
+          ...{ member, isThere: true, words: { its: member.version, newest } },
+          command: `npm install -g quorate@${releaseOf(newest)} && ${RESTART}`,
+        }));
+    },
+  },
+};
+
+/**
+ * Returns what is wrong, the worst first, or an empty list if all is well. `members` is the answer of
+ * `client.vitals()`. If no member has answered, `members` is empty, and `asked` has the hosts that the caller has
+ * tried.
+ */
+export function findings(members: readonly MemberVitals[], asked: readonly string[] = []): Finding[] {
+  const answering = members.filter((one): one is Answering => one.now !== undefined);
+  const revision = Math.max(0, ...answering.map(({ now }) => now.revision));
+  const hosts = members.length > 0 ? members.flatMap(hostsOf) : asked;
+  const isLocal = hosts.length > 0 && hosts.every(isLoopback);
+  return (Object.entries(FINDINGS) as [FindingId, Row][]).flatMap(([id, { severity, limit, text, action, find }]) =>
+    find({ all: members, answering, revision }, limit).map(({ member, command, isThere, words = {} }) => {
+      const name = member === undefined ? undefined : nameOf(member);
+      const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...words };
+      return {
+        ...{ id, severity, member: name, action },
+        command: isLocal ? withoutSystemd(command, name, answering) : command,
+        on: isThere === true && !isLocal ? name : undefined,
+        text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
+      };
+    }),
+  );
+}
+
+/**
+ * Finds a quorum of `voters` with one state hash, and says whether member `id` has the same. Undefined if there is no
+ * such quorum, or if the member's hash cannot be compared with it.
+ */
+export function agreeingQuorum(
+  id: MemberId,
+  members: readonly MemberVitals[],
+  voters: readonly MemberId[],
+): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
+  const own = members.find(({ member }) => member.id === id)?.now;
+  if (own === undefined) return undefined;
+  const answering = members.filter((one): one is Answering => one.now !== undefined && voters.includes(one.member.id));
+  for (const verdict of [true, false]) {
+    const side = answering.filter(({ now }) => isSame(now, own) === verdict);
+    for (const one of side) {
+      const group = side.filter(({ now }) => isSame(now, one.now) === true).map(({ member }) => member.id);
+      if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
+    }
+  }
+  return undefined;
+}
+
+/** Whether two members have the same state. Undefined if they have no hash of the same entry. */
+function isSame(one: Partial<Figures>, other: Partial<Figures>): boolean | undefined {
+  const compare = (index: "appliedIndex" | "markedIndex", hash: "stateHash" | "markedHash"): boolean | undefined =>
+    // A member of another release may not report these figures. 0 means that the member has no hash yet.
+    one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
+  return compare("appliedIndex", "stateHash") ?? compare("markedIndex", "markedHash");
+}
+
+/** `quorate cluster` runs the members of a cluster on one machine, and systemd does not know them. */
+function withoutSystemd(command: string, name: string | undefined, answering: readonly Answering[]): string {
+  if (command === START) {
+    if (answering.length === 0) return "quorate cluster";
+    const start = answering.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
+    return start?.command ?? typed("quorate status", answering);
+  }
+  const [first = ""] = command.split(` && ${RESTART}`);
+  return typed(first.includes("systemctl") ? "quorate top" : first, answering);
+}
+
+/** The members know how people type `quorate` on their machine. */
+function typed(command: string, answering: readonly Answering[]): string {
+  const own = answering.find(({ ownCommand }) => ownCommand !== undefined)?.ownCommand ?? "quorate";
+  return command.replace(/^quorate\b/, own);
+}
+
+/** False if there is no limit (0). */
+function isAbove(used: number, most: number, part: number): boolean {
+  return most > 0 && used / most > part;
+}
+
+/** A member that was added and never ran has no name. */
+function nameOf({ member }: MemberVitals): string {
+  return member.name || (member.peerUrls[0] ?? formatId(member.id));
+}
+
+function addressOf(url: string = ""): { readonly hostname: string; readonly port: string } {
+  const [, hostname = "", port = ""] = /^\w+:\/\/(.*):(\d+)$/.exec(url) ?? [];
+  return { hostname, port };
+}
+
+export function hostsOf({ member }: Pick<MemberVitals, "member">): readonly string[] {
+  return [...member.clientUrls, ...member.peerUrls].map((url) => addressOf(url).hostname.replace(/^\[|\]$/g, ""));
+}
+
+/** A version is a release and its commit, such as 0.9.0+1a2b3c4. */
+const releaseOf = (version: string): string => version.split("+", 1)[0]!;
+
+/** Orders releases such as 0.9.0 and 0.10.0 by their numbers. A release candidate comes before its release. */
+function byRelease(a: string, b: string): number {
+  const [left, right] = [a, b].map((version) => releaseOf(version).split(/[.-]/).map(Number)) as [number[], number[]];
+  const at = [0, 1, 2].find((i) => left[i] !== right[i]);
+  return at === undefined ? right.length - left.length : left[at]! - right[at]!;
+}

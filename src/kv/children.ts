@@ -1,0 +1,67 @@
+/**
+ * Reads the folders and keys directly below a prefix. A separator, such as "/", ends the name of a folder. The read
+ * counts the keys of a folder up to `LEVEL_COUNT_MAX`, and then jumps to the next key after the folder. So a folder
+ * with a million keys costs no more than one with a thousand.
+ */
+import type { Revision } from "../base/ids.ts";
+import { endOf, folderOf, LEVEL_ENTRIES_MAX, lowOf } from "../protocol/folders.ts";
+import type { Span } from "../protocol/range.ts";
+import { LEVEL_COUNT_MAX } from "../protocol/range.ts";
+import type { LevelRequest } from "../protocol/requests.ts";
+import type { LevelEntry, LevelResult } from "../protocol/responses.ts";
+import type { Store } from "./store.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
+
+/** An answer ends after about this many bytes of names. */
+const BYTES_MAX = 1 << 20;
+
+interface Folder {
+  readonly entry: { -readonly [K in keyof LevelEntry]: LevelEntry[K] };
+  /** The first key after the folder; `undefined` if no key can come after it. */
+  readonly end: Uint8Array | undefined;
+}
+
+/** Reads the keys of `spans`: the parts of `levelSpan` that the caller may read, ascending. */
+export function* level(
+  store: Store,
+  { prefix, separator, limit = 0 }: LevelRequest,
+  at: number,
+  current: Revision,
+  spans: readonly Span[],
+  budget: Budget,
+): Slices<LevelResult> {
+  const { keys } = store;
+  const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
+  const entries: LevelEntry[] = [];
+  let room = BYTES_MAX;
+  let more = false;
+  let folder: Folder | undefined;
+  /** The next key to read, if the rest of a folder need not be counted. */
+  let next: string | undefined;
+  const visit = (key: number): boolean => {
+    const record = keys.findLive(key, at);
+    if (record < 0) return true;
+    if (folder !== undefined && (folder.end === undefined || keys.compareTo(key, folder.end) < 0)) {
+      if (folder.entry.count <= LEVEL_COUNT_MAX) folder.entry.count += 1;
+      if (folder.entry.count > LEVEL_COUNT_MAX) next = lowOf(folder.end);
+      return next === undefined;
+    }
+    more = entries.length === most || room <= 0;
+    if (more) return false;
+    const name = keys.nameOf(key);
+    const above = folderOf(name, separator, prefix.length);
+    const modRevision = (above === undefined ? keys.mainOf(key, record) : 0) as Revision;
+    const entry = { key: above ?? name, isFolder: above !== undefined, count: 1, modRevision };
+    folder = above === undefined ? undefined : { entry, end: endOf(above) };
+    entries.push(entry);
+    room -= entry.key.length;
+    return true;
+  };
+  for (const { low, high } of spans) {
+    for (let from: string | undefined = low; !more && from !== undefined && from < high; from = next) {
+      next = undefined;
+      yield* store.walk({ single: false, low: from, high }, budget, visit);
+    }
+  }
+  return { kind: "level", revision: current, entries, more };
+}

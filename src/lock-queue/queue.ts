@@ -1,0 +1,196 @@
+/**
+ * The queue of a lock or an election, with the same keys as etcd's: `<name>/<lease in hexadecimal>` (etcd-semantics 6.2
+ * and 6.3). The lease with the oldest key holds the lock, or leads. The key's create revision is the fencing token.
+ *
+ * The client's recipes run this code, and so do the lock and election services of a member.
+ */
+
+import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import type { LeaseId, Revision } from "../base/ids.ts";
+import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
+import type { Compare, RangeRequest, Request } from "../protocol/requests.ts";
+import type { OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
+import type { Wait } from "./retry.ts";
+
+/** Repeats an idempotent request until a member answers it or refuses it for good, or until the wait ends. */
+export type Ask = <Q extends Request>(request: Q) => Promise<QueueResponse<Q>>;
+
+export type QueueResponse<Q extends Request> = Response<ResultOf<Q>> & {
+  /** An earlier attempt got no answer, and may have been applied. */
+  readonly isRepeated: boolean;
+};
+
+/** Sends a request once. */
+export type Send = <Q extends Request>(
+  request: Q,
+  call: { readonly signal: AbortSignal },
+) => Promise<Response<ResultOf<Q>>>;
+
+export function asking(wait: Wait, send: Send): Ask {
+  return (request) => {
+    let isRepeated = false;
+    return wait.persist(async (call) => {
+      try {
+        return { ...(await send(request, call)), isRepeated };
+      } catch (error) {
+        isRepeated ||= StoreError.is(error) && error.outcome !== "rejected";
+        throw error;
+      }
+    });
+  };
+}
+
+/** Wait for a deletion of `key` at revision `from` or later. */
+export interface Sought {
+  readonly key: Uint8Array;
+  readonly from: number;
+}
+
+/**
+ * Resolves with the first of these keys that is deleted, or with `undefined` if a compaction has removed the events:
+ * then read the keys again.
+ */
+export type Deletion = (sought: readonly Sought[]) => Promise<Uint8Array | undefined>;
+
+const SLASH = 0x2f;
+
+export type QueueKind = "lock" | "election";
+
+export const NAMED: Readonly<Record<QueueKind, string>> = { lock: "a lock", election: "an election" };
+
+export interface QueueKey {
+  readonly kind: QueueKind;
+  /** All keys of the queue begin with this. As in etcd, the queue `a` also contains the keys of the queue `a/b`. */
+  readonly prefix: Uint8Array;
+  readonly key: Uint8Array;
+  readonly lease: LeaseId;
+}
+
+/** Throws `INVALID_REQUEST` for an empty name. */
+export function prefixOf(name: Uint8Array, kind: QueueKind): Uint8Array {
+  if (!isBytes(name) || name.length === 0) throw malformedRequest(`${NAMED[kind]} needs a name`);
+  return concatBytes([name, encodeUtf8("/")]);
+}
+
+export function queueKeyOf(name: Uint8Array, kind: QueueKind, lease: LeaseId): QueueKey {
+  const prefix = prefixOf(name, kind);
+  // Without padding, as etcd's Go client prints a lease (%x).
+  return { kind, prefix, key: concatBytes([prefix, encodeUtf8(lease.toString(16))]), lease };
+}
+
+export function queueOf(prefix: Uint8Array): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
+  const rangeEnd = prefix.slice();
+  // The last byte is a slash, so it cannot overflow.
+  rangeEnd[rangeEnd.length - 1]! += 1;
+  return { key: prefix, rangeEnd };
+}
+
+/** Reads the oldest key: its lease holds the lock, or leads. */
+export function first(prefix: Uint8Array): RangeRequest {
+  return { kind: "range", ...queueOf(prefix), limit: 1, sortOrder: "ascend", sortTarget: "create" };
+}
+
+export function firstOf(result: OpResult | undefined): KeyValue | undefined {
+  return (result as RangeResult | undefined)?.kvs[0];
+}
+
+export function createdAt(key: Uint8Array, createRevision: number): Compare {
+  return { key, result: "equal", target: "create", createRevision };
+}
+
+/** Whether there is a new leader, or a new value of the leader, since an observer got `sent`. */
+export function isNewLeader(sent: Pick<KeyValue, "key" | "modRevision"> | undefined, kv: KeyValue): boolean {
+  // One transaction may write several candidates in one revision, so compare the keys too.
+  return sent === undefined || sent.modRevision !== kv.modRevision || !equalBytes(sent.key, kv.key);
+}
+
+/**
+ * Throws `INVALID_REQUEST` if `before` is on no lease. Then it is no lock or candidate but somebody's data, and waiting
+ * for its deletion would never end.
+ */
+export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | undefined): void {
+  if (before?.lease !== 0n) return;
+  const [name, key] = [prefix.subarray(0, -1), before.key].map(decodeUtf8);
+  throw malformedRequest(
+    `the queue of "${name}" is at "${name}/", and the key "${key}" is there too: use "${kind}s/${name}"`,
+  );
+}
+
+/** Throws if a caller must not wait for the key `before`, which is ahead of it in the queue. */
+export type MayWaitFor = (queueKey: QueueKey, before: KeyValue | undefined) => void;
+
+/**
+ * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as `a/b`
+ * in the queue of `a`. The caller itself may hold that lock, and would then wait for ever.
+ */
+export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined): void {
+  requireLease(queueKey, before);
+  const { kind, prefix } = queueKey;
+  const end = before?.key.lastIndexOf(SLASH) ?? 0;
+  if (before === undefined || end < prefix.length) return;
+  const [name, other] = [prefix.subarray(0, -1), before.key.subarray(0, end)].map(decodeUtf8);
+  throw malformedRequest(
+    `the ${kind} "${name}" would wait for "${other}", whose keys are in its queue: ` +
+      `give it a name that no other name begins with, such as "${name}/all"`,
+  );
+}
+
+/**
+ * Waits until `key` is the oldest in the queue. `token` is its create revision. If the key is deleted, rejects with
+ * `SESSION_LOST` if its lease has ended, else with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the error of
+ * `mayWaitFor`.
+ */
+export async function waitUntilFirst(
+  queueKey: QueueKey,
+  token: Revision,
+  ask: Ask,
+  deletion: Deletion,
+  mayWaitFor: MayWaitFor,
+): Promise<ResponseHeader> {
+  const { kind, prefix, key, lease } = queueKey;
+  const predecessor: RangeRequest = { ...first(prefix), sortOrder: "descend", maxCreateRevision: token - 1 };
+  /** The newest revision at which `key` is known to exist. */
+  let seen: number = token;
+  for (;;) {
+    const { header, result } = await ask(predecessor);
+    const before = result.kvs[0];
+    mayWaitFor(queueKey, before);
+    if (before !== undefined) {
+      // Watch only the key right before this one, so that its deletion wakes up one waiter and not all.
+      const gone = await deletion([
+        { key, from: seen + 1 },
+        { key: before.key, from: header.revision + 1 },
+      ]);
+      if (gone !== undefined && equalBytes(gone, key)) break;
+      if (gone !== undefined) continue;
+    }
+    const mine = await ask<RangeRequest>({ kind: "range", key });
+    if (mine.result.kvs[0]?.createRevision !== token) break;
+    if (before === undefined) return mine.header;
+    seen = mine.header.revision;
+  }
+  const { result } = await ask({ kind: "leaseTimeToLive", id: lease } as const);
+  throw result.ttl === -1 ? sessionLost(kind, lease) : queueKeyLost(kind);
+}
+
+/** True if the error says that the key was deleted, so that nothing is left to clean up. */
+export function isQueueKeyLost(error: unknown): boolean {
+  if (!StoreError.is(error)) return false;
+  return error.code === "SESSION_LOST" || error.code === "LOCK_RELEASED" || error.code === "ELECTION_NOT_LEADER";
+}
+
+/** For a lock, the message is the one that etcd's clients show. */
+export function sessionLost(kind: QueueKind, leaseId: LeaseId, cause?: unknown): StoreError {
+  return new StoreError("SESSION_LOST", {
+    message: `${kind === "lock" ? "mutex" : "election"}: session is expired`,
+    details: { leaseId },
+    cause,
+  });
+}
+
+function queueKeyLost(kind: QueueKind): StoreError {
+  return kind === "lock"
+    ? new StoreError("LOCK_RELEASED", { message: "mutex: the key that waited for the lock was deleted" })
+    : new StoreError("ELECTION_NOT_LEADER", { message: "election: the key of the candidate was deleted" });
+}

@@ -1,0 +1,136 @@
+/**
+ * A call that may wait for long, for example for a lock. The call repeats idempotent steps until they succeed, its
+ * caller gives up, its timeout is over, or its session ends.
+ */
+import { onceAborted, unlessAborted } from "../base/abort.ts";
+import { deferred } from "../base/deferred.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
+import type { Clock, Timer } from "../platform/clock.ts";
+
+/** Options of a call that may wait for long. */
+export interface WaitOptions {
+  /** Ends the call with `CANCELLED`. */
+  readonly signal?: AbortSignal | undefined;
+  /** Milliseconds to wait. After that the call ends with `DEADLINE_EXCEEDED`. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+}
+
+export interface Repeating {
+  readonly clock: Clock;
+  /** True if the same step may succeed later. */
+  readonly isTemporary: (error: unknown) => boolean;
+  /** Milliseconds to wait after this many failed attempts. */
+  readonly pauseMs: (attempts: number) => number;
+  /** After this many milliseconds, a step is not repeated any more. Default: no limit. */
+  readonly patienceMs?: number | undefined;
+}
+
+/** Declare it with `using`, so that its timer and its listeners are removed. */
+export class Wait implements Disposable {
+  readonly #repeating: Repeating;
+  readonly #abort = new AbortController();
+  readonly #forget: readonly (() => void)[];
+  readonly #timer: Timer | undefined;
+  /** The error that ended the wait. */
+  ended: StoreError | undefined;
+  #isHurried = false;
+  #hasDone = false;
+
+  /** If an owner aborts, the wait ends with its reason, or with `CANCELLED` if that reason is no `StoreError`. */
+  constructor(repeating: Repeating, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
+    this.#repeating = repeating;
+    const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
+    this.#forget = [
+      ...owners.map((owner) =>
+        onceAborted(owner, () => (StoreError.is(owner?.reason) ? this.end(owner.reason) : cancel(owner?.reason))),
+      ),
+      onceAborted(signal, () => cancel(signal?.reason)),
+    ];
+    if (timeoutMs !== undefined) {
+      this.#timer = repeating.clock.after(timeoutMs, () => this.end(new StoreError("DEADLINE_EXCEEDED")));
+    }
+  }
+
+  /** Aborts when the wait ends. */
+  get signal(): AbortSignal {
+    return this.#abort.signal;
+  }
+
+  throwIfEnded(): void {
+    if (this.ended !== undefined) throw forCaller(this.ended);
+  }
+
+  /** Only the first call has an effect. */
+  end(error: StoreError): void {
+    if (this.ended !== undefined) return;
+    this.ended = error;
+    this.#abort.abort(error);
+  }
+
+  /**
+   * Call this when the caller has given up. If an attempt may have been applied, `persist` keeps trying until there is
+   * an answer, because the caller needs it to undo the step. Otherwise `persist` makes no further attempt.
+   */
+  hurry(): void {
+    this.#isHurried = true;
+  }
+
+  /**
+   * Repeats an idempotent step until it succeeds or fails for good. If any attempt may have been applied, the outcome
+   * of the error is "unknown".
+   */
+  async persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+    const { clock, isTemporary, pauseMs, patienceMs = Infinity } = this.#repeating;
+    const giveUpAt = clock.now() + patienceMs;
+    let isUncertain = false;
+    for (let attempts = 1; ; attempts++) {
+      if (this.ended !== undefined) throw asUnknown(this.ended, isUncertain);
+      if (this.#isHurried && !isUncertain && !this.#hasDone) throw new StoreError("CANCELLED");
+      try {
+        const answer = await attempt({ signal: this.signal });
+        this.#hasDone = true;
+        return answer;
+      } catch (error) {
+        if (StoreError.is(error) && error.outcome !== "rejected") isUncertain = true;
+        if (this.ended === undefined && (!isTemporary(error) || clock.now() >= giveUpAt)) {
+          throw asUnknown(error, isUncertain);
+        }
+        if (this.ended !== undefined) continue;
+      }
+      await this.pause(pauseMs(attempts));
+    }
+  }
+
+  /** Call this before you repeat a step that has failed with `error`. Throws the error if it is not temporary. */
+  async pauseAfter(error: unknown): Promise<void> {
+    const { isTemporary, pauseMs } = this.#repeating;
+    this.throwIfEnded();
+    if (!isTemporary(error)) throw error;
+    await this.pause(pauseMs(1));
+    this.throwIfEnded();
+  }
+
+  /** Rejects when the wait ends. The work behind the promise continues. */
+  until<T>(promise: Promise<T>): Promise<T> {
+    return unlessAborted(promise, this.signal, () => this.ended);
+  }
+
+  /** Resolves early if the wait ends. */
+  async pause(ms: number): Promise<void> {
+    const over = deferred<void>();
+    const timer = this.#repeating.clock.after(ms, over.resolve);
+    const forget = onceAborted(this.signal, over.resolve);
+    await over.promise;
+    timer.cancel();
+    forget();
+  }
+
+  [Symbol.dispose](): void {
+    this.#timer?.cancel();
+    for (const forget of this.#forget) forget();
+  }
+}
+
+function asUnknown(error: unknown, isUncertain: boolean): unknown {
+  return forCaller(error, isUncertain && StoreError.is(error) && error.outcome === "rejected" ? "unknown" : undefined);
+}

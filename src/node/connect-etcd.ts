@@ -1,0 +1,64 @@
+/** How `connect` reaches a real etcd. Loaded when a client first needs it. */
+
+import { StoreError } from "../base/errors.ts";
+import { type ConnectionOptions, credentialsOf } from "../client/connection.ts";
+import { type EtcdChannelOptions, openEtcdChannel } from "../client/etcd/channel.ts";
+import type { Clock } from "../platform/clock.ts";
+import { httpUrl } from "../protocol/urls.ts";
+import type { ClientChannel } from "../transport/client-channel.ts";
+import { get } from "../transport/node/http-get.ts";
+import { dialHttp2, type Http2DialOptions } from "../transport/node/http2-client.ts";
+import { speaksOtherwise } from "../transport/node/websocket.ts";
+
+export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "signal" | "credentials"> &
+  Pick<ConnectionOptions, "username" | "password" | "token" | "exactlyOnce">;
+
+/**
+ * Asks `/version` whether the server is an etcd or a member of quorate. Resolves with `undefined` if it is neither, or
+ * does not answer. An etcd may serve only gRPC at this port, so a server that speaks HTTP/2 but not HTTP/1.1 counts as
+ * an etcd. Before that, `/version` is asked once more, because a member that is just starting may have refused the
+ * first request.
+ */
+export async function serverAt(url: string, how: Http2DialOptions): Promise<"etcd" | "quorate" | undefined> {
+  const server = await versionAt(url, how);
+  if (server !== "no HTTP/1.1") return server;
+  try {
+    (await dialHttp2(httpUrl(url), how)).close();
+  } catch {
+    return undefined;
+  }
+  const again = await versionAt(url, how);
+  return again === "no HTTP/1.1" ? "etcd" : again;
+}
+
+async function versionAt(url: string, how: Http2DialOptions): Promise<"etcd" | "quorate" | "no HTTP/1.1" | undefined> {
+  try {
+    const version: unknown = JSON.parse(await get(`${httpUrl(url)}/version`, how));
+    if (typeof version !== "object" || version === null || !("etcdserver" in version)) return undefined;
+    return "quorate" in version ? "quorate" : "etcd";
+  } catch (error) {
+    return speaksOtherwise(error) ? "no HTTP/1.1" : undefined;
+  }
+}
+
+export async function dialEtcd(
+  url: string,
+  how: Http2DialOptions,
+  options: EtcdOptions,
+  clock: Clock,
+): Promise<ClientChannel> {
+  refuseForEtcd(options);
+  const { timeoutMs, signal } = how;
+  const caller = await dialHttp2(httpUrl(url), how);
+  const credentials = credentialsOf(options);
+  return openEtcdChannel(caller, { ...options, clock, timeoutMs, signal, credentials });
+}
+
+/** Throws for an option that etcd cannot fulfil. */
+export function refuseForEtcd({ exactlyOnce }: EtcdOptions): void {
+  if (exactlyOnce !== true) return;
+  throw new StoreError("NOT_SUPPORTED_BY_ETCD", {
+    message:
+      "quorate: etcd cannot apply a repeated write only once: leave `exactlyOnce` out, and guard such writes with a condition",
+  });
+}

@@ -1,0 +1,84 @@
+/**
+ * Measures a member's process while it runs. The module for the metrics page is loaded with the first request, because
+ * most embedding programs never need it. Metrics such as garbage collections begin only then.
+ */
+import { statfs } from "node:fs/promises";
+import { monitorEventLoopDelay } from "node:perf_hooks";
+import { descriptorLimit, openDescriptors } from "../platform/node/fd-limit.ts";
+import { startedAt } from "../platform/node/real-time.ts";
+import { MetricsSink, type ProcessFigures } from "../server/metrics/histograms.ts";
+import type { ProcessMetrics } from "./process-metrics.ts";
+
+const RESOLUTION_MS = 20;
+
+export interface NodeMetricsOptions {
+  /** Returns when the member's certificates expire, in milliseconds since 1970. */
+  readonly expiresAt?: (() => Readonly<Partial<Record<"clients" | "peers", number | undefined>>>) | undefined;
+  /** The data directory. */
+  readonly dir?: string | undefined;
+}
+
+export class NodeMetrics extends MetricsSink {
+  readonly #o: NodeMetricsOptions;
+  readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
+  /** Figures that take a while to read. So the member reads them after each sample, for the next sample. */
+  #system = { openFiles: 0, diskFreeBytes: 0, diskBytes: 0 };
+  #more: Promise<ProcessMetrics> | undefined;
+
+  constructor(options: NodeMetricsOptions = {}) {
+    super();
+    this.#o = options;
+    this.#delay.enable();
+    void this.#askSystem();
+  }
+
+  override process(): ProcessFigures {
+    const { expiresAt } = this.#o;
+    const { user, system } = process.cpuUsage();
+    const limit = descriptorLimit();
+    const { clients = 0, peers = 0 } = expiresAt?.() ?? {};
+    const figures = {
+      cpuMs: (user + system) / 1_000,
+      memoryBytes: process.memoryUsage.rss(),
+      ...this.#system,
+      filesMax: limit === Infinity ? 0 : limit,
+      loopDelayP99Us: lateUs(this.#delay.percentile(99)),
+      loopDelayMaxUs: lateUs(this.#delay.max),
+      startedAt,
+      clientCertificateEndsAt: clients,
+      peerCertificateEndsAt: peers,
+    };
+    this.#delay.reset();
+    void this.#askSystem();
+    return figures;
+  }
+
+  async #askSystem(): Promise<void> {
+    const [openFiles, disk] = await Promise.all([openDescriptors(), spaceAt(this.#o.dir)]);
+    this.#system = { openFiles, ...disk };
+  }
+
+  override async render(figures: () => string): Promise<string> {
+    this.#more ??= import("./process-metrics.ts").then(({ ProcessMetrics }) => new ProcessMetrics());
+    const more = await this.#more;
+    return [more.text(), figures(), ...this.histograms.map((histogram) => histogram.text())].join("");
+  }
+
+  close(): void {
+    this.#delay.disable();
+    this.#more?.then(
+      (more) => more.close(),
+      () => {}, // `render` has reported the error
+    );
+  }
+}
+
+/** How late a beat of Node.js's timer came. Node.js reports the time since the last beat, in nanoseconds. */
+const lateUs = (beat: number): number => Math.max(0, beat / 1_000 - RESOLUTION_MS * 1_000);
+
+/** 0 for a member in memory, and as long as the directory does not exist. */
+async function spaceAt(dir: string | undefined): Promise<Pick<ProcessFigures, "diskFreeBytes" | "diskBytes">> {
+  const disk = dir === undefined ? undefined : await statfs(dir).catch(() => undefined);
+  if (disk === undefined) return { diskFreeBytes: 0, diskBytes: 0 };
+  return { diskFreeBytes: disk.bavail * disk.bsize, diskBytes: disk.blocks * disk.bsize };
+}

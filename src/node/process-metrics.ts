@@ -1,0 +1,106 @@
+/**
+ * Metrics of the process, under the names that most dashboards use. The usual library for these metrics is not used
+ * here: it cannot be stopped, and it crashes if anything was added to `Object.prototype`.
+ */
+import { constants, monitorEventLoopDelay, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
+import { getHeapSpaceStatistics } from "node:v8";
+import { metric, type Sample } from "../base/exposition.ts";
+import { Histogram } from "../base/histogram.ts";
+import { fromProc } from "../platform/node/fd-limit.ts";
+
+const COLLECTIONS: Readonly<Record<number, string>> = {
+  [constants.NODE_PERFORMANCE_GC_MAJOR]: "major",
+  [constants.NODE_PERFORMANCE_GC_MINOR]: "minor",
+  [constants.NODE_PERFORMANCE_GC_INCREMENTAL]: "incremental",
+  [constants.NODE_PERFORMANCE_GC_WEAKCB]: "weakcb",
+};
+
+const LAGS: readonly [name: string, help: string, read: (of: ReturnType<typeof monitorEventLoopDelay>) => number][] = [
+  ["mean", "mean", (of) => of.mean],
+  ["max", "longest", (of) => of.max],
+  ["p50", "50th percentile of the", (of) => of.percentile(50)],
+  ["p90", "90th percentile of the", (of) => of.percentile(90)],
+  ["p99", "99th percentile of the", (of) => of.percentile(99)],
+];
+
+/** Measures until it is closed. */
+export class ProcessMetrics {
+  readonly #collections = new Histogram(
+    "nodejs_gc_duration_seconds",
+    "time of a garbage collection, by its kind",
+    0.001,
+    12,
+    "kind",
+  );
+  readonly #observer: PerformanceObserver;
+  readonly #lag = monitorEventLoopDelay({ resolution: 10 });
+
+  constructor() {
+    this.#observer = new PerformanceObserver((list) => {
+      for (const entry of list.getEntries()) {
+        const { duration, detail } = entry as PerformanceEntry & { readonly detail: { readonly kind: number } };
+        this.#collections.observe(duration / 1_000, COLLECTIONS[detail.kind] ?? "other");
+      }
+    });
+    this.#observer.observe({ entryTypes: ["gc"] });
+    this.#lag.enable();
+  }
+
+  /** The delays of the event loop are those since the last call. */
+  text(): string {
+    const { user, system } = process.cpuUsage();
+    const { rss, heapTotal, heapUsed, external } = process.memoryUsage();
+    const spaces = getHeapSpaceStatistics();
+    const spaceSizes = (read: (space: (typeof spaces)[number]) => number): readonly Sample[] =>
+      spaces.map((space) => [`space="${space.space_name.replace(/_space$/, "")}"`, read(space)]);
+    const [major, minor, patch] = process.versions.node.split(".");
+    const version = `version="${process.version}",major="${major}",minor="${minor}",patch="${patch}"`;
+    const lag = LAGS.map(([name, help, read]) =>
+      metric("gauge", `nodejs_eventloop_lag_${name}_seconds`, `${help} event loop delay`, (read(this.#lag) || 0) / 1e9),
+    );
+    this.#lag.reset();
+    return [
+      metric("counter", "process_cpu_user_seconds_total", "processor time of the program", user / 1e6),
+      metric("counter", "process_cpu_system_seconds_total", "processor time in system calls", system / 1e6),
+      metric("counter", "process_cpu_seconds_total", "processor time", (user + system) / 1e6),
+      metric("gauge", "process_start_time_seconds", "start, in seconds since 1970", performance.timeOrigin / 1_000),
+      metric("gauge", "process_resident_memory_bytes", "resident memory", rss),
+      ...virtualMemory(),
+      metric("gauge", "nodejs_heap_size_total_bytes", "size of the heap", heapTotal),
+      metric("gauge", "nodejs_heap_size_used_bytes", "size of the heap in use", heapUsed),
+      metric("gauge", "nodejs_external_memory_bytes", "memory of buffers and native objects", external),
+      metric(
+        "gauge",
+        "nodejs_heap_space_size_total_bytes",
+        "size of each space of the heap",
+        spaceSizes((of) => of.space_size),
+      ),
+      metric(
+        "gauge",
+        "nodejs_heap_space_size_used_bytes",
+        "size in use of each space of the heap",
+        spaceSizes((of) => of.space_used_size),
+      ),
+      metric(
+        "gauge",
+        "nodejs_active_resources_total",
+        "resources that keep the event loop alive",
+        process.getActiveResourcesInfo().length,
+      ),
+      metric("gauge", "nodejs_version_info", "the release of Node.js", [[version, 1]]),
+      ...lag,
+      this.#collections.text(),
+    ].join("");
+  }
+
+  close(): void {
+    this.#observer.disconnect();
+    this.#lag.disable();
+  }
+}
+
+function virtualMemory(): readonly string[] {
+  const kilobytes = fromProc("status", /^VmSize:\s+(\d+) kB/m);
+  if (kilobytes === undefined) return [];
+  return [metric("gauge", "process_virtual_memory_bytes", "virtual memory", kilobytes * 1_024)];
+}

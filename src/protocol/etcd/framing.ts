@@ -1,0 +1,164 @@
+/** gRPC's framing, and a few of its headers. */
+import { concatBytes, copyBytes, EMPTY, encodeUtf8, put32 } from "../../base/bytes.ts";
+import { GRPC, GrpcError } from "./status.ts";
+
+/** Before each message: 1 byte for compression, 4 bytes for the length. */
+export const FRONT_BYTES = 5;
+
+/** Fills in the bytes before the message. The caller has left the first `FRONT_BYTES` free for them. */
+export function framed(message: Uint8Array): Uint8Array {
+  message[0] = 0;
+  put32(message, 1, message.length - FRONT_BYTES);
+  return message;
+}
+
+/** Returns the bytes that come before a message of this length, which is then sent in parts. */
+export function frontOf(length: number): Uint8Array {
+  const front = new Uint8Array(FRONT_BYTES);
+  put32(front, 1, length);
+  return front;
+}
+
+/** Pays for the bytes of incomplete messages. A negative number releases them. */
+export interface BufferAccount {
+  buffer(bytes: number): void;
+}
+
+/** The memory that a part takes besides its own bytes (measured). */
+const PART_OVERHEAD = 112;
+/** `push` joins the parts only if there are more than this. */
+const PARTS_MIN = 1_024;
+
+/** The bytes of an incomplete message, which arrive in parts of any size. */
+export class PartialMessage {
+  readonly #account: BufferAccount | undefined;
+  #parts: Uint8Array[] = [];
+  length: number = 0;
+
+  constructor(account?: BufferAccount) {
+    this.#account = account;
+  }
+
+  /** Keeps a copy. Joins the earlier parts if their overhead takes more memory than their bytes. */
+  push(part: Uint8Array): void {
+    const { length } = this.#parts;
+    if (length > PARTS_MIN && length * PART_OVERHEAD > this.length) this.join();
+    // Not `copyBytes`: each part could keep a whole slab in memory.
+    this.#parts.push(new Uint8Array(part));
+    this.length += part.length;
+    this.#account?.buffer(part.length + PART_OVERHEAD);
+  }
+
+  /** All bytes so far, in one array. */
+  join(): Uint8Array {
+    if (this.#parts.length !== 1) {
+      this.#account?.buffer((1 - this.#parts.length) * PART_OVERHEAD);
+      this.#parts = [concatBytes(this.#parts)];
+    }
+    return this.#parts[0]!;
+  }
+
+  drop(): void {
+    if (this.#parts.length === 0) return;
+    this.#account?.buffer(-this.length - this.#parts.length * PART_OVERHEAD);
+    this.#parts = [];
+    this.length = 0;
+  }
+
+  /** The first bytes: at least `FRONT_BYTES`, if there are so many. */
+  get front(): Uint8Array {
+    const [first = EMPTY] = this.#parts;
+    return first.length < FRONT_BYTES ? this.join() : first;
+  }
+}
+
+/**
+ * Finds the messages in chunks of any size. Memory grows with the bytes that arrive, not with the length that a caller
+ * announces.
+ */
+export class MessageDeframer {
+  readonly #most: number;
+  readonly #incoming: PartialMessage;
+
+  readonly #checkLength: ((length: number) => void) | undefined;
+
+  /** `most`: the limit for one message, in bytes. `checkLength` may throw to reject a message before it has arrived. */
+  constructor(most: number, account?: BufferAccount, checkLength?: (length: number) => void) {
+    this.#most = most;
+    this.#incoming = new PartialMessage(account);
+    this.#checkLength = checkLength;
+  }
+
+  /** How many bytes of an incomplete message have arrived. */
+  get waiting(): number {
+    return this.#incoming.length;
+  }
+
+  drop(): void {
+    this.#incoming.drop();
+  }
+
+  /** Calls `onMessage` with a copy of each complete message. Throws `GrpcError` if one is compressed or too long. */
+  push(part: Uint8Array, onMessage: (message: Uint8Array) => void): void {
+    const incoming = this.#incoming;
+    let bytes = part;
+    if (incoming.length > 0) {
+      incoming.push(part);
+      if (incoming.length < FRONT_BYTES || incoming.length < this.#lengthAt(incoming.front, 0)) return;
+      bytes = incoming.join();
+    }
+    let at = 0;
+    while (bytes.length - at >= FRONT_BYTES) {
+      const end = at + this.#lengthAt(bytes, at);
+      if (end > bytes.length) break;
+      onMessage(copyBytes(bytes, at + FRONT_BYTES, end));
+      at = end;
+    }
+    incoming.drop();
+    if (at < bytes.length) incoming.push(bytes.subarray(at));
+  }
+
+  #lengthAt(bytes: Uint8Array, at: number): number {
+    if (bytes[at] !== 0) throw new GrpcError(GRPC.UNIMPLEMENTED, "grpc: compressed messages are not supported");
+    const length = bytes[at + 1]! * 0x100_0000 + ((bytes[at + 2]! << 16) | (bytes[at + 3]! << 8) | bytes[at + 4]!);
+    if (length > this.#most) {
+      const text = `grpc: received message larger than max (${length} vs. ${this.#most})`;
+      throw new GrpcError(GRPC.RESOURCE_EXHAUSTED, text);
+    }
+    this.#checkLength?.(length);
+    return FRONT_BYTES + length;
+  }
+}
+
+/** Encodes the percent sign, and all bytes that are not printable ASCII. */
+export function percentEncoded(text: string): string {
+  if (/^[ -$&-~]*$/.test(text)) return text;
+  // Not `+=`: until such a string is read, it keeps each of its parts in memory.
+  return Array.from(encodeUtf8(text), (byte) => {
+    const isPlain = byte >= 0x20 && byte <= 0x7e && byte !== 0x25;
+    return isPlain ? String.fromCharCode(byte) : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
+  }).join("");
+}
+
+/** Returns a malformed text unchanged. */
+export function percentDecoded(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+/** The longest delay of a timer: 24 days. */
+export const LONGEST_MS: number = 2 ** 31 - 1;
+const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
+/** A caller usually ends its call itself at the timeout. If it does not, the member ends the call this much later. */
+const GRACE_MS = 100;
+
+/** Reads the header `grpc-timeout` in milliseconds. Throws `GrpcError`. */
+export function timeoutOf(header: string | undefined): number {
+  if (header === undefined) return LONGEST_MS;
+  const found = /^(\d{1,8})([HMSmun])$/.exec(header);
+  if (found === null) throw new GrpcError(GRPC.INTERNAL, "malformed grpc-timeout");
+  return Math.min(LONGEST_MS, Number(found[1]) * UNITS[found[2]!]! + GRACE_MS);
+}

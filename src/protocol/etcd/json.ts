@@ -1,0 +1,66 @@
+/** The JSON of etcd's gateway: 64-bit integers stay exact, and bytes are base64. */
+import { decodeUtf8, fromByteString, toByteString } from "../../base/bytes.ts";
+
+export type Json = string | number | boolean | null | readonly Json[] | JsonObject;
+export interface JsonObject {
+  readonly [name: string]: Json | undefined;
+}
+
+/**
+ * Finds integers that a double may round, to put them in quotes. It also matches strings, so that numbers in them are
+ * skipped. A string without an end matches too. Otherwise the search would begin again at each quote in it.
+ */
+const TEXT_OR_LONG_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?$)|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/gs;
+
+/** Throws `SyntaxError`. */
+export function parseJson(bytes: Uint8Array): Json {
+  const text = decodeUtf8(bytes);
+  return JSON.parse(text.replace(TEXT_OR_LONG_NUMBER, (found) => (found.startsWith('"') ? found : `"${found}"`)));
+}
+
+export function toBase64(bytes: Uint8Array): string {
+  return btoa(toByteString(bytes));
+}
+
+/** Accepts the URL-safe alphabet too, with or without padding. Throws `RangeError`. */
+export function fromBase64(text: string): Uint8Array {
+  if (!/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw new RangeError("not base64");
+  try {
+    return fromByteString(atob(text.replaceAll("-", "+").replaceAll("_", "/")));
+  } catch {
+    throw new RangeError("not base64");
+  }
+}
+
+const OPEN = [0x7b, 0x5b];
+const CLOSE = [0x7d, 0x5d];
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+
+/** Finds the end of each JSON object in a stream of chunks. */
+export class ObjectEnds {
+  #depth = 0;
+  #inText = false;
+  #escaped = false;
+
+  /** The index after the first object that ends at or after `from`; -1 if none does. */
+  next(bytes: Uint8Array, from: number): number {
+    for (let at = from; at < bytes.length; at++) {
+      const byte = bytes[at]!;
+      if (this.#escaped) this.#escaped = false;
+      else if (this.#inText) {
+        if (byte === QUOTE) this.#inText = false;
+        else if (byte === BACKSLASH) this.#escaped = true;
+      } else if (byte === QUOTE) this.#inText = true;
+      else if (OPEN.includes(byte)) this.#depth += 1;
+      else if (CLOSE.includes(byte)) {
+        this.#depth -= 1;
+        if (this.#depth <= 0) {
+          this.#depth = 0;
+          return at + 1;
+        }
+      }
+    }
+    return -1;
+  }
+}

@@ -1,0 +1,490 @@
+/**
+ * One table for each of etcd's messages, with etcd's field numbers and names, and quorate's properties. With these
+ * tables, a member decodes the requests of etcd's clients, and the client for a real etcd encodes its requests.
+ */
+import { EMPTY } from "../../base/bytes.ts";
+import { WATCH_REQUESTS } from "../codec.ts";
+import { RESPONSE_HEADER } from "../common-messages.ts";
+import type { KeyValue, Member, ResponseHeader } from "../key-value.ts";
+import { REQUESTS, RESULTS } from "../request-table.ts";
+import type { Request } from "../requests.ts";
+import type { Response, Result, ResultOf, StatusResult } from "../responses.ts";
+import type { WatchCreate, WatchRequest, WatchResponse, WireEvent } from "../watch.ts";
+import { entriesOf, KEY_VALUE, keyValue, MEMBER, messageOfKind, optionalKeyValue } from "./derived-messages.ts";
+import { boolean, bytes, cluster, count, integer, listOf, member, oneOf, optional, small, text } from "./fields.ts";
+import type { Json, JsonObject } from "./json.ts";
+import {
+  boxedLayout,
+  type Codec,
+  choice,
+  codecOf,
+  type Layout,
+  MessageLayout,
+  type ProtobufFieldsOf,
+  part,
+  partOf,
+  reshaped,
+} from "./message.ts";
+import { type ProtobufReader, type ProtobufWriter, tagOf, VARINT } from "./protobuf.ts";
+
+type RequestOf<K extends Request["kind"]> = Extract<Request, { readonly kind: K }>;
+type ResultOfKind<K extends Result["kind"]> = Extract<Result, { readonly kind: K }>;
+
+const request = <K extends Request["kind"]>(kind: K): MessageLayout<RequestOf<K>> =>
+  messageOfKind(REQUESTS, kind) as unknown as MessageLayout<RequestOf<K>>;
+const result = <K extends Result["kind"]>(kind: K): MessageLayout<ResultOfKind<K>> =>
+  messageOfKind(RESULTS, kind) as unknown as MessageLayout<ResultOfKind<K>>;
+
+// --- parts ---
+
+/** All answers of a member have the same ids, so they are encoded once. */
+let ids = { clusterId: 0n, memberId: 0n, bytes: EMPTY };
+
+function writeHeader(to: ProtobufWriter, { clusterId, memberId, revision, raftTerm }: ResponseHeader): void {
+  if (raftTerm !== 0) {
+    to.varint(raftTerm);
+    to.byte(tagOf(4, VARINT));
+  }
+  if (revision !== 0) {
+    to.varint(revision);
+    to.byte(tagOf(3, VARINT));
+  }
+  if (ids.memberId !== memberId || ids.clusterId !== clusterId) {
+    const before = to.length;
+    if (memberId !== 0n) member.write(to, 2, memberId);
+    if (clusterId !== 0n) cluster.write(to, 1, clusterId);
+    ids = { clusterId, memberId, bytes: to.since(before) };
+  } else to.raw(ids.bytes);
+}
+
+export const HEADER: MessageLayout<ResponseHeader> = new MessageLayout<ResponseHeader>(
+  entriesOf(RESPONSE_HEADER),
+  undefined,
+  writeHeader,
+);
+
+const headerField = part(HEADER);
+const optionalHeader = partOf<ResponseHeader | undefined>(HEADER as Layout<ResponseHeader | undefined>);
+const NOTHING = new MessageLayout<object>({});
+
+interface Headed {
+  readonly header: ResponseHeader;
+}
+
+// --- results that differ from quorate's ---
+
+const MEMBER_ADD_RESULT = new MessageLayout<Omit<ResultOfKind<"members">, "peerClusterId">>(
+  {
+    member: [2, partOf<Member | undefined>(MEMBER as Layout<Member | undefined>)],
+    members: [3, listOf(part(MEMBER))],
+  },
+  "members",
+);
+
+/** Fields that only etcd's status has. */
+export interface EtcdStatus extends StatusResult {
+  /** The version of the stored data. */
+  readonly storageVersion: string;
+  readonly downgradeInfo: { readonly enabled: boolean; readonly targetVersion: string };
+}
+
+const STATUS_RESULT = new MessageLayout<EtcdStatus>(
+  {
+    ...entriesOf<StatusResult>(RESULTS.table.status[1]),
+    storageVersion: [11, text, "storageVersion"],
+    downgradeInfo: [
+      13,
+      part(
+        new MessageLayout<EtcdStatus["downgradeInfo"]>({
+          enabled: [1, boolean],
+          targetVersion: [2, text, "targetVersion"],
+        }),
+      ),
+      "downgradeInfo",
+    ],
+  },
+  "status",
+);
+
+// --- answers: a header, and the fields of the result beside it ---
+
+const ONLY_HEADER = new MessageLayout<Headed>({ header: [1, headerField] });
+
+class ResponseLayout<R extends Result> implements Layout<Response<R>> {
+  readonly #result: MessageLayout<R>;
+
+  constructor(result: MessageLayout<R>) {
+    this.#result = result;
+  }
+
+  write(to: ProtobufWriter, { header, result }: Response<R>): void {
+    this.#result.write(to, result, 2);
+    headerField.write(to, 1, header);
+  }
+
+  read(from: ProtobufReader): Response<R> {
+    const { header } = ONLY_HEADER.read(from.again());
+    const result = this.#result.read(from);
+    return { header, result: "revision" in result ? { ...result, revision: header.revision } : result };
+  }
+
+  toJson({ header, result }: Response<R>): JsonObject {
+    return { ...ONLY_HEADER.toJson({ header }), ...this.#result.toJson(result), ...ONLY_HEADER.toJson({ header }) };
+  }
+
+  readJson(json: Json): Response<R> {
+    const { header } = ONLY_HEADER.readJson(json);
+    const result = this.#result.readJson(json);
+    return { header, result: "revision" in result ? { ...result, revision: header.revision } : result };
+  }
+}
+
+/** etcd's answer to `moveLeader` has no header. */
+function headless<R extends Result>(result: MessageLayout<R>): Layout<Response<R>> {
+  return reshaped<R, Response<R>>(
+    result,
+    (read) => ({ header: HEADER.blank(), result: read }),
+    ({ result }) => result,
+  );
+}
+
+const SOME_KEYS = codecOf(new MessageLayout<{ readonly kvs: readonly KeyValue[] }>({ kvs: [2, listOf(keyValue)] }));
+
+/** Each key-value takes extra time to encode: as much as this many bytes. */
+const KEY_VALUE_OVERHEAD = 512;
+
+const weightOf = ({ key, value }: KeyValue): number => key.length + value.length + KEY_VALUE_OVERHEAD;
+
+/** The weight of one part in `rangeInParts`. Encoding it takes about a millisecond. */
+const PART_WEIGHT = 1 << 20;
+
+/** Whether encoding the result at once would block the event loop for too long. */
+export function isLongRange({ kvs }: ResultOfKind<"range">): boolean {
+  let weight = 0;
+  for (const kv of kvs) if ((weight += weightOf(kv)) > PART_WEIGHT) return true;
+  return false;
+}
+
+function* parted(kvs: readonly KeyValue[]): Generator<readonly KeyValue[], void, undefined> {
+  let from = 0;
+  let weight = 0;
+  for (let i = 0; i < kvs.length; i++) {
+    weight += weightOf(kvs[i]!);
+    if (weight < PART_WEIGHT && i < kvs.length - 1) continue;
+    yield kvs.slice(from, i + 1);
+    from = i + 1;
+    weight = 0;
+  }
+}
+
+/** Protobuf allows a list in several pieces, so these parts together are one message. */
+export function* rangeInParts({
+  header,
+  result,
+}: Response<ResultOfKind<"range">>): Generator<Uint8Array, void, undefined> {
+  yield CALLS.range.response.encode({ header, result: { ...result, kvs: [] } });
+  for (const kvs of parted(result.kvs)) yield SOME_KEYS.encode({ kvs });
+}
+
+/** Like `rangeInParts`, as JSON. */
+export function* rangeJsonInParts({
+  header,
+  result,
+}: Response<ResultOfKind<"range">>): Generator<string, void, undefined> {
+  const rest = JSON.stringify(CALLS.range.response.toJson({ header, result: { ...result, kvs: [] } }));
+  let before = `${rest.slice(0, -1)},"kvs":[`;
+  for (const kvs of parted(result.kvs)) {
+    yield before + kvs.map((kv) => JSON.stringify(KEY_VALUE.toJson(kv))).join();
+    before = ",";
+  }
+  yield "]}";
+}
+
+// --- calls ---
+
+/** A call of etcd's API: one request and one answer, or streams of them. */
+export interface Method<Q, A> {
+  /** "/package.Service/Method". */
+  readonly path: string;
+  /** The paths under the gateway's "/v3". Some calls have none. */
+  readonly gateway: readonly string[];
+  readonly request: Codec<Q>;
+  readonly response: Codec<A>;
+}
+
+function method<Q, A>(
+  path: string,
+  gateway: string | readonly string[],
+  request: Layout<Q>,
+  response: Layout<A>,
+): Method<Q, A> {
+  return {
+    path,
+    gateway: typeof gateway === "string" ? [gateway] : gateway,
+    request: codecOf(request),
+    response: codecOf(response),
+  };
+}
+
+/** The gRPC path of each call, then its paths under the gateway's "/v3". */
+const PATHS = {
+  range: ["/etcdserverpb.KV/Range", "/kv/range"],
+  put: ["/etcdserverpb.KV/Put", "/kv/put"],
+  deleteRange: ["/etcdserverpb.KV/DeleteRange", "/kv/deleterange"],
+  txn: ["/etcdserverpb.KV/Txn", "/kv/txn"],
+  compact: ["/etcdserverpb.KV/Compact", "/kv/compaction"],
+  leaseGrant: ["/etcdserverpb.Lease/LeaseGrant", "/lease/grant"],
+  leaseRevoke: ["/etcdserverpb.Lease/LeaseRevoke", "/lease/revoke", "/kv/lease/revoke"],
+  leaseTimeToLive: ["/etcdserverpb.Lease/LeaseTimeToLive", "/lease/timetolive", "/kv/lease/timetolive"],
+  leaseList: ["/etcdserverpb.Lease/LeaseLeases", "/lease/leases", "/kv/lease/leases"],
+  memberAdd: ["/etcdserverpb.Cluster/MemberAdd", "/cluster/member/add"],
+  memberRemove: ["/etcdserverpb.Cluster/MemberRemove", "/cluster/member/remove"],
+  memberUpdate: ["/etcdserverpb.Cluster/MemberUpdate", "/cluster/member/update"],
+  memberPromote: ["/etcdserverpb.Cluster/MemberPromote", "/cluster/member/promote"],
+  memberList: ["/etcdserverpb.Cluster/MemberList", "/cluster/member/list"],
+  moveLeader: ["/etcdserverpb.Maintenance/MoveLeader", "/maintenance/transfer-leadership"],
+  alarm: ["/etcdserverpb.Maintenance/Alarm", "/maintenance/alarm"],
+  status: ["/etcdserverpb.Maintenance/Status", "/maintenance/status"],
+  hashKv: ["/etcdserverpb.Maintenance/HashKV", "/maintenance/hashkv"],
+  lock: ["/v3lockpb.Lock/Lock", "/lock/lock"],
+  unlock: ["/v3lockpb.Lock/Unlock", "/lock/unlock"],
+  campaign: ["/v3electionpb.Election/Campaign", "/election/campaign"],
+  proclaim: ["/v3electionpb.Election/Proclaim", "/election/proclaim"],
+  resign: ["/v3electionpb.Election/Resign", "/election/resign"],
+  leader: ["/v3electionpb.Election/Leader", "/election/leader"],
+  authEnable: ["/etcdserverpb.Auth/AuthEnable", "/auth/enable"],
+  authDisable: ["/etcdserverpb.Auth/AuthDisable", "/auth/disable"],
+  authStatus: ["/etcdserverpb.Auth/AuthStatus", "/auth/status"],
+  /** Returns the token that each later call sends in the header `token`. */
+  authenticate: ["/etcdserverpb.Auth/Authenticate", "/auth/authenticate"],
+  userAdd: ["/etcdserverpb.Auth/UserAdd", "/auth/user/add"],
+  userGet: ["/etcdserverpb.Auth/UserGet", "/auth/user/get"],
+  userList: ["/etcdserverpb.Auth/UserList", "/auth/user/list"],
+  userDelete: ["/etcdserverpb.Auth/UserDelete", "/auth/user/delete"],
+  userChangePassword: ["/etcdserverpb.Auth/UserChangePassword", "/auth/user/changepw"],
+  userGrantRole: ["/etcdserverpb.Auth/UserGrantRole", "/auth/user/grant"],
+  userRevokeRole: ["/etcdserverpb.Auth/UserRevokeRole", "/auth/user/revoke"],
+  roleAdd: ["/etcdserverpb.Auth/RoleAdd", "/auth/role/add"],
+  roleGet: ["/etcdserverpb.Auth/RoleGet", "/auth/role/get"],
+  roleList: ["/etcdserverpb.Auth/RoleList", "/auth/role/list"],
+  roleDelete: ["/etcdserverpb.Auth/RoleDelete", "/auth/role/delete"],
+  roleGrantPermission: ["/etcdserverpb.Auth/RoleGrantPermission", "/auth/role/grant"],
+  roleRevokePermission: ["/etcdserverpb.Auth/RoleRevokePermission", "/auth/role/revoke"],
+} as const;
+
+type Called = keyof typeof PATHS;
+type AnswerTo<K extends Called> = K extends "status" ? EtcdStatus : ResultOf<RequestOf<K>>;
+type Calls = { readonly [K in Called]: Method<RequestOf<K>, Response<AnswerTo<K>>> };
+
+function answerTo(kind: Called): Layout<unknown> {
+  switch (kind) {
+    case "status":
+      return new ResponseLayout<EtcdStatus>(STATUS_RESULT);
+    case "moveLeader":
+      return headless(result(kind));
+    case "memberAdd":
+      return new ResponseLayout(MEMBER_ADD_RESULT);
+    case "memberList":
+    case "memberRemove":
+    case "memberUpdate":
+    case "memberPromote":
+      return new ResponseLayout(result("members"));
+    default:
+      return new ResponseLayout(result(kind in RESULTS.table ? (kind as Result["kind"]) : "users"));
+  }
+}
+
+export const CALLS: Calls = Object.fromEntries(
+  (Object.entries(PATHS) as [Called, readonly string[]][]).map(([kind, [path, ...gateway]]) => [
+    kind,
+    method(path!, gateway, request(kind), answerTo(kind)),
+  ]),
+) as unknown as Calls;
+
+// --- streams ---
+
+/** A stream with one answer for each request. */
+export const KEEP_ALIVE: Method<RequestOf<"leaseKeepAlive">, Response<ResultOfKind<"leaseKeepAlive">>> = method(
+  "/etcdserverpb.Lease/LeaseKeepAlive",
+  "/lease/keepalive",
+  request("leaseKeepAlive"),
+  new ResponseLayout(result("leaseKeepAlive")),
+);
+
+type Filter = "noput" | "nodelete";
+
+interface AnyWatchCreate extends WatchCreate {
+  readonly filters: readonly Filter[];
+}
+
+const ANY_WATCH_CREATE = new MessageLayout<AnyWatchCreate>({
+  ...entriesOf<WatchCreate>(WATCH_REQUESTS.table.create[1]),
+  filters: [5, listOf(oneOf<Filter>({ noput: 0, nodelete: 1 }))],
+});
+
+type Create = Extract<WatchRequest, { kind: "create" }>;
+const WATCH_CREATE = reshaped<AnyWatchCreate, Create>(
+  ANY_WATCH_CREATE,
+  ({ filters, ...rest }) => ({
+    ...rest,
+    kind: "create",
+    noPut: filters.includes("noput"),
+    noDelete: filters.includes("nodelete"),
+  }),
+  (create) => {
+    const filters: Filter[] = [];
+    if (create.noPut === true) filters.push("noput");
+    if (create.noDelete === true) filters.push("nodelete");
+    return { ...create, filters };
+  },
+);
+
+/** `ignored`: a kind of request that this release does not know. etcd ignores it too. */
+export type EtcdWatchRequest = WatchRequest | { readonly kind: "ignored" };
+
+const EVENT = new MessageLayout<WireEvent>({
+  type: [1, oneOf<WireEvent["type"]>({ put: 0, delete: 1 })],
+  kv: [2, keyValue],
+  prevKv: [3, optionalKeyValue],
+  expired: [0, optional(boolean)] as never,
+});
+
+const EVENTS = listOf(part(EVENT));
+const STATE_FIELDS: ProtobufFieldsOf<Omit<WatchResponse, "header" | "events">> = {
+  watchId: [2, integer],
+  created: [3, boolean],
+  canceled: [4, boolean],
+  compactRevision: [5, integer],
+  cancelReason: [6, text],
+  fragment: [7, boolean],
+};
+const WATCH_STATE = new MessageLayout(STATE_FIELDS);
+
+/** Thousands of watchers of one key get the same events, so these are encoded once. */
+let lastEvents = { events: EVENTS.absent, bytes: EMPTY };
+
+function writeWatchResponse(to: ProtobufWriter, response: WatchResponse): void {
+  const { events, header } = response;
+  if (events.length > 0) {
+    if (events === lastEvents.events) to.raw(lastEvents.bytes);
+    else {
+      EVENTS.write(to, 11, events);
+      lastEvents = { events, bytes: to.since(0) };
+    }
+  }
+  WATCH_STATE.write(to, response);
+  headerField.write(to, 1, header);
+}
+
+export const WATCH: Method<EtcdWatchRequest, WatchResponse> = method(
+  "/etcdserverpb.Watch/Watch",
+  "/watch",
+  choice<EtcdWatchRequest>(
+    {
+      create: [1, "create_request", () => WATCH_CREATE],
+      cancel: [2, "cancel_request", () => new MessageLayout({ watchId: [1, integer] }, "cancel")],
+      progress: [3, "progress_request", () => new MessageLayout({}, "progress")],
+      ignored: [0, "", () => new MessageLayout({}, "ignored")],
+    },
+    () => ({ kind: "ignored" }),
+  ),
+  new MessageLayout<WatchResponse>(
+    { header: [1, headerField], ...STATE_FIELDS, events: [11, EVENTS] },
+    undefined,
+    writeWatchResponse,
+  ),
+);
+
+export interface RangePart {
+  /** Only in the last part. */
+  readonly header: ResponseHeader | undefined;
+  readonly kvs: readonly KeyValue[];
+  readonly more: boolean;
+  readonly count: number;
+}
+
+/** A range whose answer is a stream of parts. */
+export const RANGE_STREAM: Method<RequestOf<"range">, RangePart> = method(
+  "/etcdserverpb.KV/RangeStream",
+  [],
+  request("range"),
+  boxedLayout<RangePart>(
+    "range_response",
+    new MessageLayout<RangePart>({
+      header: [1, optionalHeader],
+      kvs: [2, listOf(keyValue)],
+      more: [3, boolean],
+      count: [4, integer],
+    }),
+  ),
+);
+
+/** A stream of an election's leaders and of the values that they proclaim. */
+export const OBSERVE: Method<{ readonly name: Uint8Array }, Headed & { readonly kv: KeyValue }> = method(
+  "/v3electionpb.Election/Observe",
+  "/election/observe",
+  new MessageLayout({ name: [1, bytes] }),
+  new MessageLayout({ header: [1, headerField], kv: [2, keyValue] }),
+);
+
+export interface SnapshotBlob {
+  readonly remainingBytes: number;
+  readonly blob: Uint8Array;
+  readonly version: string;
+}
+
+export const SNAPSHOT: Method<object, SnapshotBlob> = method(
+  "/etcdserverpb.Maintenance/Snapshot",
+  "/maintenance/snapshot",
+  NOTHING,
+  new MessageLayout({ remainingBytes: [2, count], blob: [3, bytes], version: [4, text] }),
+);
+
+// --- calls that quorate has no request for ---
+
+/** etcd's answer to this call has no header. */
+export const DEFRAGMENT: Method<object, object> = method(
+  "/etcdserverpb.Maintenance/Defragment",
+  "/maintenance/defragment",
+  NOTHING,
+  NOTHING,
+);
+
+export const HASH: Method<object, Headed & { readonly hash: number }> = method(
+  "/etcdserverpb.Maintenance/Hash",
+  "/maintenance/hash",
+  NOTHING,
+  new MessageLayout({ header: [1, headerField], hash: [2, small] }),
+);
+
+/** Always refused, so the content of the request does not matter. */
+export const DOWNGRADE: Method<object, object> = method(
+  "/etcdserverpb.Maintenance/Downgrade",
+  "/maintenance/downgrade",
+  NOTHING,
+  NOTHING,
+);
+
+/** A question to gRPC's standard health service. An empty `service` means the whole member. */
+export interface HealthQuestion {
+  readonly service: string;
+}
+export interface Health {
+  readonly status: "unknown" | "serving" | "notServing";
+}
+const HEALTH_QUESTION = new MessageLayout<HealthQuestion>({ service: [1, text] });
+const HEALTH_ANSWER = new MessageLayout<Health>({
+  status: [1, oneOf({ unknown: 0, serving: 1, notServing: 2 })],
+});
+export const HEALTH_CHECK: Method<HealthQuestion, Health> = method(
+  "/grpc.health.v1.Health/Check",
+  [],
+  HEALTH_QUESTION,
+  HEALTH_ANSWER,
+);
+export const HEALTH_WATCH: Method<HealthQuestion, Health> = method(
+  "/grpc.health.v1.Health/Watch",
+  [],
+  HEALTH_QUESTION,
+  HEALTH_ANSWER,
+);

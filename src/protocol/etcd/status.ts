@@ -1,0 +1,156 @@
+/** Errors on the wire. etcd's clients depend on gRPC's status codes, and on etcd's texts. */
+import { type ErrorCode, FAILURES, type Status, StoreError } from "../../base/errors.ts";
+import { NO_LOGIN, TOKEN_OVER } from "../identity.ts";
+import { ruleOf } from "../request-table.ts";
+import type { QueueRequest, Request } from "../requests.ts";
+
+export const GRPC: Readonly<Record<Status | "OK" | "ALREADY_EXISTS" | "UNIMPLEMENTED", number>> = {
+  OK: 0,
+  CANCELLED: 1,
+  UNKNOWN: 2,
+  INVALID_ARGUMENT: 3,
+  DEADLINE_EXCEEDED: 4,
+  NOT_FOUND: 5,
+  ALREADY_EXISTS: 6,
+  PERMISSION_DENIED: 7,
+  RESOURCE_EXHAUSTED: 8,
+  FAILED_PRECONDITION: 9,
+  ABORTED: 10,
+  OUT_OF_RANGE: 11,
+  UNIMPLEMENTED: 12,
+  INTERNAL: 13,
+  UNAVAILABLE: 14,
+  DATA_LOSS: 15,
+  UNAUTHENTICATED: 16,
+};
+
+/** The gRPC status with which a call fails. */
+export class GrpcError extends Error {
+  readonly code: number;
+
+  constructor(code: number, message: string) {
+    super(message);
+    this.name = "Refusal";
+    this.code = code;
+  }
+}
+
+/**
+ * Errors whose gRPC status differs from the one in `FAILURES`. After some statuses, a client repeats its request by
+ * itself: etcd's Go client after 1 and 4, npm's `etcd3` also after 8 and 13.
+ */
+const OTHER: Partial<Record<ErrorCode, number>> = {
+  // The write was applied, so no client may repeat it.
+  RESULT_TOO_LARGE: GRPC.FAILED_PRECONDITION,
+  // The other members still serve, so the client should try them.
+  MEMBER_REMOVED: GRPC.UNAVAILABLE,
+};
+
+/** Quorate has one error code for these errors, and etcd has several statuses. */
+const BY_TEXT: Readonly<Record<string, number>> = {
+  "etcdserver: user name is empty": GRPC.INVALID_ARGUMENT,
+  "etcdserver: authentication failed, invalid user ID or password": GRPC.INVALID_ARGUMENT,
+  "auth: authentication failed, password was given for no password user": GRPC.UNKNOWN,
+  "bcrypt: password length exceeds 72 bytes": GRPC.UNKNOWN,
+};
+
+/** etcd's lock and election services pass on only the text of an error, and lose its status. */
+const BY_CLIENT: ReadonlySet<Request["kind"]> = new Set<QueueRequest["kind"]>([
+  ...(["lock", "unlock", "campaign", "proclaim", "resign", "leader"] as const),
+]);
+
+/**
+ * The gRPC status for an error. `request` is the request that failed. If its write may have been applied, the status is
+ * `UNAVAILABLE`, after which no client of etcd repeats a write.
+ */
+export function refusalOf(error: unknown, request?: Request): GrpcError {
+  if (error instanceof GrpcError) return error;
+  if (!StoreError.is(error)) return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
+  // etcd's clients know these errors by their whole texts, so leave out what members add.
+  const isLonger = "missingMembers" in error.details || "lack" in error.details || error.code === "REQUEST_TOO_LARGE";
+  const message = isLonger ? FAILURES[error.code].message : error.message;
+  const isAboutRights = error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED";
+  if (isAboutRights && request !== undefined && BY_CLIENT.has(request.kind))
+    return new GrpcError(GRPC.UNKNOWN, message);
+  const code = BY_TEXT[message] ?? OTHER[error.code] ?? GRPC[error.status];
+  const isRepeated = code === GRPC.CANCELLED || code === GRPC.DEADLINE_EXCEEDED;
+  if (
+    request !== undefined &&
+    ruleOf(request, "changes") !== "nothing" &&
+    (error.outcome === "unknown" || isRepeated)
+  ) {
+    return new GrpcError(GRPC.UNAVAILABLE, FAILURES.TIMEOUT.message);
+  }
+  return new GrpcError(code, message);
+}
+
+/** The token is older than the last change to users and roles. */
+const OLD_TOKEN = "etcdserver: revision of auth store is old";
+const TOKENS: readonly string[] = [TOKEN_OVER, OLD_TOKEN, NO_LOGIN];
+
+/** Whether the client must log in again. */
+export function isTokenOver(error: unknown): boolean {
+  return StoreError.is(error, "UNAUTHENTICATED") && TOKENS.includes(error.message);
+}
+
+/** Some errors have the same text. The first one counts. */
+const byText = new Map<string, ErrorCode>();
+for (const [code, { message }] of Object.entries(FAILURES) as [ErrorCode, { readonly message: string }][]) {
+  if (!byText.has(message)) byText.set(message, code);
+}
+
+const byStatus: Readonly<Record<number, ErrorCode>> = {
+  [GRPC.CANCELLED]: "CANCELLED",
+  [GRPC.DEADLINE_EXCEEDED]: "DEADLINE_EXCEEDED",
+  [GRPC.INVALID_ARGUMENT]: "INVALID_REQUEST",
+  [GRPC.UNAVAILABLE]: "UNAVAILABLE",
+  [GRPC.UNAUTHENTICATED]: "UNAUTHENTICATED",
+  [GRPC.PERMISSION_DENIED]: "PERMISSION_DENIED",
+  [GRPC.UNIMPLEMENTED]: "NOT_SUPPORTED_BY_ETCD",
+};
+
+/** An error whose text begins like this has this code. For errors whose whole text is not known here. */
+const BY_BEGINNING: readonly (readonly [string, ErrorCode])[] = [
+  [FAILURES.TIMEOUT.message, "TIMEOUT"],
+  [FAILURES.TLS_FAILED.message, "TLS_FAILED"],
+  ["etcdserver: authentication failed", "UNAUTHENTICATED"],
+  ...TOKENS.map((text) => [text, "UNAUTHENTICATED"] as const),
+  // gRPC itself refuses a request that is far above the limit.
+  ["grpc: received message larger than max", "REQUEST_TOO_LARGE"],
+  ["grpc: trying to send message larger than max", "RESPONSE_TOO_LARGE"],
+  // A member of quorate names its own limit.
+  ["quorate: the answer is larger than", "RESPONSE_TOO_LARGE"],
+  [FAILURES.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
+];
+
+/** If etcd answers with one of these statuses, it has certainly changed nothing. */
+const REJECTED: readonly number[] = [
+  GRPC.INVALID_ARGUMENT,
+  GRPC.NOT_FOUND,
+  GRPC.ALREADY_EXISTS,
+  GRPC.PERMISSION_DENIED,
+  GRPC.FAILED_PRECONDITION,
+  GRPC.OUT_OF_RANGE,
+  GRPC.UNIMPLEMENTED,
+  GRPC.UNAUTHENTICATED,
+];
+
+/**
+ * If etcd answers with one of these errors, it has changed nothing either, whatever the status. `NO_SPACE` is missing,
+ * because etcd also returns it for a write that was applied.
+ */
+const REFUSED: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
+  "TOO_MANY_REQUESTS",
+  "MEMBER_NOT_ENOUGH_STARTED",
+  "UNHEALTHY",
+  "NO_LEADER",
+  "REQUEST_TOO_LARGE",
+]);
+
+/** The text decides first, because some of etcd's errors do not have the status that fits them. */
+export function errorOf(code: number, message: string): StoreError {
+  const known = byText.get(message) ?? BY_BEGINNING.find(([beginning]) => message.startsWith(beginning))?.[1];
+  const isRefused = REJECTED.includes(code) || REFUSED.has(known);
+  const outcome = known === "RESULT_TOO_LARGE" ? "applied" : isRefused ? "rejected" : "unknown";
+  return new StoreError(known ?? byStatus[code] ?? "INTERNAL", { message, outcome });
+}

@@ -1,0 +1,311 @@
+/**
+ * A fast path for plain puts and gets and their answers, with the same bytes as the tables in request-table.ts. For a message
+ * with any other field, a function returns `undefined`, and the caller uses the table.
+ */
+
+import { EMPTY, isBytes, SHORT_COPY, viewOf } from "../base/bytes.ts";
+import { NO_LEASE, type Revision } from "../base/ids.ts";
+import { readKeyValue } from "./common-messages.ts";
+import type { KeyValue } from "./key-value.ts";
+import { type MsgpackReader, TOKEN } from "./msgpack.ts";
+import type { PutRequest, RangeRequest } from "./requests.ts";
+import type { RangeResult, Result } from "./responses.ts";
+
+/** The numbers of these kinds. A request and its result have the same number. */
+const RANGE = 1;
+const PUT = 2;
+
+/** The most bytes that a number, an id or a length takes. */
+const HEAD_BYTES = 9;
+/** The most bytes that a key-value takes besides its key and its value. */
+const KEY_VALUE_BYTES: number = 1 + 6 * HEAD_BYTES;
+const CHUNK_BYTES = 64 << 10;
+
+export class MsgpackWriter {
+  readonly #reuses: boolean;
+  /** A longer message gets its own buffer. */
+  readonly #longest: number;
+  #chunk: Uint8Array = EMPTY;
+  #chunkAt = 0;
+  #bytes: Uint8Array = EMPTY;
+  #view: DataView = viewOf(EMPTY);
+  #start = 0;
+  #at = 0;
+
+  /**
+   * Without `reuses`, each message gets a new part of a chunk, so that earlier messages stay valid. With `reuses`, a
+   * message is valid only until the next one is written. That saves a new buffer, which for a long answer costs as much
+   * as all the writing.
+   */
+  constructor(reuses: boolean) {
+    this.#reuses = reuses;
+    this.#longest = reuses ? CHUNK_BYTES : CHUNK_BYTES / 4;
+  }
+
+  /** `most`: the most bytes that the message may take. */
+  begin(most: number): void {
+    if (most > this.#longest) this.#use(new Uint8Array(most), 0);
+    else if (this.#chunkAt + most > this.#chunk.length) {
+      this.#chunk = new Uint8Array(CHUNK_BYTES);
+      this.#use(this.#chunk, 0);
+    } else this.#use(this.#chunk, this.#chunkAt);
+  }
+
+  end(): Uint8Array {
+    const message = this.#bytes.subarray(this.#start, this.#at);
+    if (this.#bytes !== this.#chunk) this.#use(EMPTY, 0);
+    else if (!this.#reuses) this.#chunkAt = this.#at;
+    return message;
+  }
+
+  #use(bytes: Uint8Array, at: number): void {
+    if (bytes !== this.#bytes) this.#view = viewOf(bytes);
+    this.#bytes = bytes;
+    this.#start = at;
+    this.#at = at;
+  }
+
+  token(token: number): void {
+    this.#bytes[this.#at++] = token;
+  }
+
+  array(length: number): void {
+    if (length < 16) this.token(TOKEN.array | length);
+    else if (length < 0x1_0000) {
+      this.token(TOKEN.array16);
+      this.#view.setUint16(this.#at, length);
+      this.#at += 2;
+    } else {
+      this.token(TOKEN.array32);
+      this.#view.setUint32(this.#at, length);
+      this.#at += 4;
+    }
+  }
+
+  counter(n: number): void {
+    if (n < 0x80) this.token(n);
+    else if (n <= 0xffff_ffff) this.#sized(TOKEN.uint, n);
+    else {
+      this.token(TOKEN.double);
+      this.#view.setFloat64(this.#at, n);
+      this.#at += 8;
+    }
+  }
+
+  id(id: bigint): void {
+    this.token(TOKEN.int64);
+    this.#view.setBigInt64(this.#at, id);
+    this.#at += 8;
+  }
+
+  /** Writes the bytes of `source` from `start` to `end`. */
+  bytes(source: Uint8Array, start: number = 0, end: number = source.length): void {
+    const length = end - start;
+    this.#sized(TOKEN.bytes, length);
+    const to = this.#bytes;
+    const at = this.#at;
+    // If an array's buffer was transferred, its content is lost and it looks empty. `set` throws for such an array, so
+    // empty arrays go to `set`.
+    if (length > 0 && length <= SHORT_COPY) for (let i = 0; i < length; i++) to[at + i] = source[start + i]!;
+    else to.set(length === source.length ? source : source.subarray(start, end), at);
+    this.#at = at + length;
+  }
+
+  /**
+   * `key` and `value` may be larger arrays. The key goes from `keyAt` to `keyEnd`, and the value from `valueAt` to the
+   * end.
+   */
+  keyValue(
+    key: Uint8Array,
+    keyAt: number,
+    keyEnd: number,
+    createRevision: number,
+    modRevision: number,
+    version: number,
+    value: Uint8Array,
+    valueAt: number,
+    lease: bigint,
+  ): void {
+    this.array(lease === NO_LEASE ? 5 : 6);
+    this.bytes(key, keyAt, keyEnd);
+    this.counter(createRevision);
+    this.counter(modRevision);
+    this.counter(version);
+    this.bytes(value, valueAt);
+    if (lease !== NO_LEASE) this.id(lease);
+  }
+
+  /** Writes a number in 1, 2 or 4 bytes. `token` stands for 1 byte, and the next two tokens for 2 and 4. */
+  #sized(token: number, n: number): void {
+    if (n < 0x100) {
+      this.#bytes[this.#at] = token;
+      this.#bytes[this.#at + 1] = n;
+      this.#at += 2;
+    } else if (n < 0x1_0000) {
+      this.#bytes[this.#at] = token + 1;
+      this.#view.setUint16(this.#at + 1, n);
+      this.#at += 3;
+    } else {
+      this.#bytes[this.#at] = token + 2;
+      this.#view.setUint32(this.#at + 1, n);
+      this.#at += 5;
+    }
+  }
+}
+
+export interface PackedKeyValue {
+  /** At least the bytes of the key and the value. */
+  readonly length: number;
+  write(to: MsgpackWriter): void;
+  unpack(): KeyValue;
+}
+
+/**
+ * The result of a range, as stored records. The answer is written directly from these records, so most key-values never
+ * become objects on the member.
+ */
+export class PackedRange implements RangeResult {
+  readonly kind = "range";
+  readonly revision: Revision;
+  readonly more: boolean;
+  readonly count: number;
+  readonly #packed: readonly PackedKeyValue[];
+  #kvs: readonly KeyValue[] | undefined = undefined;
+
+  constructor(revision: Revision, packed: readonly PackedKeyValue[], more: boolean, count: number) {
+    this.revision = revision;
+    this.more = more;
+    this.count = count;
+    this.#packed = packed;
+  }
+
+  get packed(): readonly PackedKeyValue[] {
+    return this.#packed;
+  }
+
+  get kvs(): readonly KeyValue[] {
+    return (this.#kvs ??= this.#packed.map((one) => one.unpack()));
+  }
+}
+
+const writer = new MsgpackWriter(false);
+const answers = new MsgpackWriter(true);
+
+export function writeRequest(request: { readonly kind: string }): Uint8Array | undefined {
+  if (request.kind === "put") return writePut(request as PutRequest);
+  if (request.kind === "range") return writeRange(request as RangeRequest);
+  return undefined;
+}
+
+// Callers without types may pass anything. For a value of a wrong type, these functions return `undefined`, and the
+// tables throw the error. Only flags such as `prevKv` count as absent if their value is falsy.
+
+function writePut({ key, value, lease, prevKv, ignoreValue, ignoreLease }: PutRequest): Uint8Array | undefined {
+  if (lease !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
+  if (!isBytes(key) || !isBytes(value)) return undefined;
+  writer.begin(2 + 2 * HEAD_BYTES + key.length + value.length);
+  writer.token(TOKEN.array | 3);
+  writer.token(PUT);
+  writer.bytes(key);
+  writer.bytes(value);
+  return writer.end();
+}
+
+function writeRange(range: RangeRequest): Uint8Array | undefined {
+  const { key, rangeEnd, serializable } = range;
+  if (
+    range.limit !== undefined ||
+    range.revision !== undefined ||
+    range.sortOrder !== undefined ||
+    range.sortTarget !== undefined ||
+    range.keysOnly ||
+    range.countOnly ||
+    range.minModRevision !== undefined ||
+    range.maxModRevision !== undefined ||
+    range.minCreateRevision !== undefined ||
+    range.maxCreateRevision !== undefined ||
+    range.pageBytes !== undefined
+  ) {
+    return undefined;
+  }
+  if (!isBytes(key) || typeof (serializable ?? false) !== "boolean") return undefined;
+  if (rangeEnd !== undefined) {
+    if (serializable === true || !isBytes(rangeEnd)) return undefined;
+    writer.begin(2 + 2 * HEAD_BYTES + key.length + rangeEnd.length);
+    writer.token(TOKEN.array | 3);
+    writer.token(RANGE);
+    writer.bytes(key);
+    writer.bytes(rangeEnd);
+    return writer.end();
+  }
+  writer.begin(4 + HEAD_BYTES + key.length);
+  writer.array(serializable === true ? 4 : 2);
+  writer.token(RANGE);
+  writer.bytes(key);
+  if (serializable === true) {
+    writer.token(TOKEN.nil);
+    writer.token(TOKEN.true);
+  }
+  return writer.end();
+}
+
+export function readPut(from: MsgpackReader, number: number, length: number): PutRequest | undefined {
+  return number === PUT && length === 2 ? { kind: "put", key: from.bytes(), value: from.bytes() } : undefined;
+}
+
+export function readRequest(
+  from: MsgpackReader,
+  number: number,
+  length: number,
+): PutRequest | RangeRequest | undefined {
+  return number === RANGE && length === 1 ? { kind: "range", key: from.bytes() } : readPut(from, number, length);
+}
+
+/**
+ * Writes two nils in place of the cluster's and the member's id, which the client knows from the handshake. The bytes
+ * are valid only until the next answer.
+ */
+export function writeAnswer(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
+  if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined)) return undefined;
+  const packed = result instanceof PackedRange ? result.packed : undefined;
+  let most = 8 + 5 * HEAD_BYTES;
+  if (packed !== undefined) for (const { length } of packed) most += KEY_VALUE_BYTES + length;
+  else if (result.kind === "range")
+    for (const kv of result.kvs) most += KEY_VALUE_BYTES + kv.key.length + kv.value.length;
+  answers.begin(most);
+  answers.token(TOKEN.array | 5);
+  answers.token(TOKEN.nil);
+  answers.token(TOKEN.nil);
+  answers.counter(at);
+  answers.counter(raftTerm);
+  if (result.kind === "put") {
+    answers.token(TOKEN.array | 2);
+    answers.token(PUT);
+    answers.counter(result.revision);
+  } else {
+    answers.token(TOKEN.array | 5);
+    answers.token(RANGE);
+    answers.counter(result.revision);
+    answers.counter(result.count);
+    answers.token(result.more ? TOKEN.true : TOKEN.false);
+    answers.array((packed ?? result.kvs).length);
+    if (packed === undefined) for (const kv of result.kvs) writeKeyValue(kv);
+    else for (const one of packed) one.write(answers);
+  }
+  return answers.end();
+}
+
+function writeKeyValue({ key, createRevision, modRevision, version, value, lease }: KeyValue): void {
+  answers.keyValue(key, 0, key.length, createRevision, modRevision, version, value, 0, lease);
+}
+
+export function readResult(from: MsgpackReader, number: number, length: number): Result | undefined {
+  if (number === PUT && length === 1) return { kind: "put", revision: from.count<Revision>() };
+  if (number !== RANGE || length !== 4) return undefined;
+  const at = from.count<Revision>();
+  const count = from.count();
+  const more = from.boolean();
+  const kvs: KeyValue[] = [];
+  for (let left = from.array(); left > 0; left--) kvs.push(readKeyValue(from));
+  return { kind: "range", revision: at, count, more, kvs };
+}

@@ -1,0 +1,453 @@
+/**
+ * One row for each kind of request: its form on the wire, what it changes, which member a client asks, and which rights
+ * the caller needs. If a rule is missing, the code does not compile. CONTRIBUTING.md shows how to add a request.
+ */
+import { malformedRequest } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
+import {
+  alarm,
+  alarmAction,
+  alarmType,
+  cluster,
+  compare,
+  keyValue,
+  leaderKey,
+  leaseDetails,
+  leaseOrder,
+  levelEntry,
+  memberInfo,
+  permission,
+  sortOrder,
+  sortTarget,
+  vitals,
+} from "./common-messages.ts";
+import { readRequest, readResult } from "./fast-path.ts";
+import {
+  alarmed,
+  boolean,
+  bytes,
+  count,
+  type Field,
+  type FieldsOf,
+  flag,
+  header,
+  integer,
+  key,
+  keys,
+  lease,
+  leaseStatus,
+  listOf,
+  Messages,
+  type MessageTable,
+  member,
+  noHeader,
+  optional,
+  prefix,
+  rangeEnd,
+  revision,
+  text,
+  tuple,
+  uint32,
+  url,
+} from "./fields.ts";
+import type { PutRequest, Request, RequestOp, TxnRequest, UserOptions } from "./requests.ts";
+import { mayDelete, mayPut, mayRead, mayRunTxn, type Rights } from "./required-permissions.ts";
+import type { OpResult, Result } from "./responses.ts";
+
+/**
+ * The data that a request changes. It decides what the client does if the answer is lost.
+ * - `nothing`: The client sends the request again. A second keep-alive or an unused registration does no harm.
+ * - `store`: The client sends the request again with the same number, and the cluster applies it only once.
+ * - `cluster`: The client does not repeat the request. The caller gets an error with outcome "unknown".
+ */
+export type ChangedData = "nothing" | "store" | "cluster";
+
+/** One value for all requests of the kind, or a function that decides for each request. */
+type Rule<Q, T> = T | { of(request: Q): T };
+
+export interface RequestKind<Q extends Request> {
+  /**
+   * The kind's number on the wire, and its fields in their order there. A field that etcd's message has too comes with
+   * its number in that message. Only append.
+   */
+  readonly wire: readonly [number: number, fields: FieldsOf<Q>];
+  readonly changes: Rule<Q, ChangedData>;
+  /**
+   * How many bytes the request adds at most, as etcd counts them (etcd-semantics 7.4). A member without space refuses
+   * requests that add any.
+   */
+  readonly adds: Rule<Q, number>;
+  /** Any other member would have to ask the leader, so the client connects to the leader. */
+  readonly asksLeader: Rule<Q, boolean>;
+  /** A learner may answer the request. */
+  readonly byLearner: Rule<Q, boolean>;
+  /** The request may wait long for other clients. The member cancels it when its caller gives up or disconnects. */
+  readonly waits: boolean;
+  /** The rights that the caller needs while authentication is enabled. The role `root` may do everything. */
+  readonly needs: Needs<Q>;
+  /** The lowest mode in which the member's web page may send the request. */
+  readonly page: Rule<Q, PageMode | "never">;
+}
+
+/** What the member's web page may do. Each mode includes those before it. */
+export const PAGE_MODES = ["off", "status", "read", "edit"] as const;
+export type PageMode = (typeof PAGE_MODES)[number];
+
+/** `nothing`: no login. `login`: any user. `root`: the role `root`. A function decides for each request. */
+export type Needs<Q> = "nothing" | "login" | "root" | { of(request: Q, rights: Rights): boolean };
+
+type Kinds = { readonly [K in Request["kind"]]: RequestKind<Extract<Request, { readonly kind: K }>> };
+
+const question = {
+  changes: "nothing",
+  adds: 0,
+  asksLeader: true,
+  byLearner: false,
+  waits: false,
+  page: "read",
+} as const;
+const write = { changes: "store", asksLeader: true, byLearner: false, waits: false, page: "edit" } as const;
+const administration = {
+  changes: "cluster",
+  adds: 0,
+  asksLeader: true,
+  byLearner: false,
+  waits: false,
+  needs: "root",
+  page: "never",
+} as const;
+/** A question about the member that answers it. */
+const ownQuestion = { changes: "nothing", adds: 0, asksLeader: false, byLearner: true, waits: false } as const;
+/**
+ * Requests for locks and elections. The member carries them out with requests for keys and leases. It checks the
+ * caller's rights for these, except when it cleans up after a call.
+ */
+const queue = {
+  changes: "cluster",
+  adds: 0,
+  asksLeader: false,
+  byLearner: false,
+  waits: false,
+  needs: "login",
+  page: "edit",
+} as const;
+
+/** An operation within a transaction. */
+const op: Field<RequestOp> = Messages.within(() => REQUESTS, "request", "range", "put", "deleteRange", "txn");
+const id = { id: [1, lease, "ID"] } as const;
+const memberIdRow = { id: [1, member, "ID"] } as const;
+const peerUrls = listOf(url);
+const name = { name: [1, text] } as const;
+const role = { name: [1, text, "role"] } as const;
+const usesLease = { of: ({ id }: { readonly id: LeaseId }, rights: Rights): boolean => rights.useLease(id) };
+
+const KINDS: Kinds = {
+  range: {
+    wire: [
+      1,
+      {
+        key: [1, key],
+        rangeEnd: [2, optional(rangeEnd)],
+        serializable: [7, flag],
+        keysOnly: [8, flag],
+        countOnly: [9, flag],
+        limit: [3, optional(integer)],
+        revision: [4, optional(integer)],
+        sortOrder: [5, optional(sortOrder)],
+        sortTarget: [6, optional(sortTarget)],
+        minModRevision: [10, optional(integer)],
+        maxModRevision: [11, optional(integer)],
+        minCreateRevision: [12, optional(integer)],
+        maxCreateRevision: [13, optional(integer)],
+        pageBytes: optional(count),
+      },
+    ],
+    ...question,
+    asksLeader: { of: ({ serializable }) => serializable !== true },
+    byLearner: { of: ({ serializable }) => serializable === true },
+    needs: { of: mayRead },
+  },
+  level: {
+    wire: [
+      31,
+      {
+        ...{ prefix, separator: bytes, after: prefix, limit: optional(integer), revision: optional(integer) },
+        serializable: flag,
+      },
+    ],
+    ...question,
+    asksLeader: { of: ({ serializable }) => serializable !== true },
+    byLearner: { of: ({ serializable }) => serializable === true },
+    // The answer leaves out what the user may not read.
+    needs: "login",
+  },
+  put: {
+    wire: [
+      2,
+      {
+        key: [1, key],
+        value: [2, bytes],
+        lease: [3, optional(lease)],
+        prevKv: [4, flag],
+        ignoreValue: [5, flag],
+        ignoreLease: [6, flag],
+      },
+    ],
+    ...write,
+    adds: { of: addedByPut },
+    needs: { of: mayPut },
+  },
+  deleteRange: {
+    wire: [3, { key: [1, key], rangeEnd: [2, optional(rangeEnd)], prevKv: [3, flag] }],
+    ...write,
+    adds: 0,
+    needs: { of: mayDelete },
+  },
+  txn: {
+    wire: [4, { compare: [1, listOf(compare)], success: [2, listOf(op)], failure: [3, listOf(op)] }],
+    ...write,
+    // Even a transaction of serializable reads goes to the leader. Programs that read in a transaction usually write in
+    // the next one, which fails if the answer was out of date.
+    changes: { of: (txn) => (isReadOnlyTxn(txn) ? "nothing" : "store") },
+    adds: { of: addedByTxn },
+    page: { of: (txn) => (isReadOnlyTxn(txn) ? "read" : "edit") },
+    needs: { of: mayRunTxn },
+  },
+  compact: {
+    wire: [5, { revision: [1, integer], physical: [2, flag] }],
+    ...write,
+    adds: 0,
+    needs: "root",
+    page: "never",
+  },
+
+  memberList: {
+    wire: [6, { linearizable: [1, flag] }],
+    ...question,
+    asksLeader: { of: ({ linearizable }) => linearizable === true },
+    needs: "login",
+    page: "status",
+  },
+  memberAdd: {
+    wire: [7, { peerUrls: [1, peerUrls, "peerURLs"], isLearner: [2, flag, "isLearner"] }],
+    ...administration,
+  },
+  memberRemove: { wire: [8, memberIdRow], ...administration },
+  memberUpdate: { wire: [9, { ...memberIdRow, peerUrls: [2, peerUrls, "peerURLs"] }], ...administration },
+  memberPromote: { wire: [10, memberIdRow], ...administration },
+  moveLeader: { wire: [11, { target: [1, member, "targetID"] }], ...administration },
+
+  status: { wire: [12, {}], ...ownQuestion, needs: "login", page: "status" },
+  vitals: { wire: [32, { pastMs: optional(count), own: flag }], ...ownQuestion, needs: "login", page: "status" },
+  hashKv: { wire: [13, { revision: [1, optional(integer)] }], ...ownQuestion, needs: "root", page: "never" },
+
+  leaseGrant: {
+    wire: [14, { ttl: [1, integer, "TTL"], id: [2, optional(lease), "ID"] }],
+    ...write,
+    adds: 64,
+    needs: "login",
+  },
+  leaseRevoke: { wire: [15, { ...id, ifEmpty: flag }], ...write, adds: 0, needs: usesLease },
+  leaseKeepAlive: { wire: [16, id], ...question, needs: usesLease, page: "edit" },
+  leaseTimeToLive: {
+    wire: [17, { ...id, keys: [2, flag] }],
+    ...question,
+    needs: { of: ({ id, keys }, rights) => keys !== true || rights.readLease(id) },
+  },
+  leaseList: {
+    wire: [18, { onlyReadable: flag }],
+    ...question,
+    asksLeader: false,
+    needs: { of: ({ onlyReadable }, rights) => onlyReadable === true || rights.readLease() },
+  },
+  leases: {
+    wire: [33, { by: optional(leaseOrder), after: optional(lease), limit: optional(integer), user: optional(count) }],
+    ...question,
+    // The answer leaves out what the user may not see.
+    needs: "login",
+  },
+
+  snapshot: {
+    wire: [30, { session: optional(count), part: optional(count), close: flag }],
+    ...ownQuestion,
+    needs: "root",
+    page: "never",
+  },
+  alarm: {
+    wire: [
+      24,
+      { action: [1, alarmAction], member: [2, optional(alarmed), "memberID"], alarm: [3, optional(alarmType)] },
+    ],
+    ...administration,
+    changes: { of: ({ action }) => (action === "get" ? "nothing" : "cluster") },
+    needs: { of: ({ action }, rights) => action === "get" || rights.isRoot },
+    page: { of: ({ action }) => (action === "get" ? "status" : "never") },
+  },
+  register: { wire: [19, {}], ...question, needs: "login", page: "edit" },
+
+  lock: { wire: [40, { name: [1, key], lease: [2, optional(lease)] }], ...queue, waits: true },
+  unlock: { wire: [41, { key: [1, key] }], ...queue },
+  campaign: {
+    wire: [42, { name: [1, key], value: [3, bytes], lease: [2, optional(lease)] }],
+    ...queue,
+    waits: true,
+  },
+  proclaim: { wire: [43, { value: [2, bytes], leader: [1, optional(leaderKey)] }], ...queue },
+  resign: { wire: [44, { leader: [1, optional(leaderKey)] }], ...queue },
+  leader: { wire: [45, { name: [1, key] }], ...queue, changes: "nothing", page: "read" },
+
+  authenticate: {
+    wire: [60, { name: [1, text], password: [2, text] }],
+    ...question,
+    asksLeader: false,
+    // Without a login, nobody could ask a learner for its status.
+    byLearner: true,
+    needs: "nothing",
+    page: "status",
+  },
+  authStatus: { wire: [61, {}], ...question, needs: "nothing", page: "status" },
+  authEnable: { wire: [62, {}], ...administration },
+  authDisable: { wire: [63, {}], ...administration },
+  userAdd: {
+    wire: [64, { ...name, password: [2, text], options: [3, optional(tuple<UserOptions>({ noPassword: [1, flag] }))] }],
+    ...administration,
+  },
+  userGet: { wire: [65, name], ...question, needs: { of: ({ name }, rights) => rights.isUser(name) } },
+  userList: { wire: [66, {}], ...question, needs: "root" },
+  userDelete: { wire: [67, name], ...administration },
+  userChangePassword: {
+    wire: [68, { ...name, password: [2, text], hashedPassword: [3, optional(text), "hashedPassword"] }],
+    ...administration,
+  },
+  userGrantRole: { wire: [69, { name: [1, text, "user"], role: [2, text] }], ...administration },
+  userRevokeRole: { wire: [70, { ...name, role: [2, text] }], ...administration },
+  roleAdd: { wire: [71, name], ...administration },
+  roleGet: { wire: [72, role], ...question, needs: { of: ({ name }, rights) => rights.hasRole(name) } },
+  roleList: { wire: [73, {}], ...question, needs: "root" },
+  roleDelete: { wire: [74, role], ...administration },
+  roleGrantPermission: { wire: [75, { ...name, permission: [2, optional(permission), "perm"] }], ...administration },
+  roleRevokePermission: {
+    wire: [76, { ...role, key: [2, bytes], rangeEnd: [3, optional(bytes)] }],
+    ...administration,
+  },
+};
+
+/** Whether a transaction has only reads, and no transaction within it. If so, it does not go through the log. */
+export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
+  return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
+}
+
+function addedByPut({ key, value }: Pick<PutRequest, "key" | "value">): number {
+  return 256 + key.length + value.length;
+}
+
+/** The larger branch counts. */
+function addedByTxn({ success, failure }: TxnRequest): number {
+  return Math.max(addedByOps(success), addedByOps(failure));
+}
+
+function addedByOps(ops: readonly RequestOp[]): number {
+  let bytes = 0;
+  for (const op of ops) {
+    if (op.kind === "put") bytes += addedByPut(op);
+    else if (op.kind === "txn") bytes += addedByTxn(op);
+  }
+  return bytes;
+}
+
+const kinds: ReadonlyMap<string, RequestKind<Request>> = new Map(Object.entries(KINDS));
+
+interface Rules {
+  readonly changes: ChangedData;
+  readonly adds: number;
+  readonly asksLeader: boolean;
+  readonly byLearner: boolean;
+  readonly waits: boolean;
+  readonly page: PageMode | "never";
+}
+
+/** Throws `INVALID_REQUEST` for an unknown kind, which callers without types may pass. */
+export function ruleOf<R extends keyof Rules>(request: Request, name: R): Rules[R] {
+  const kind = kinds.get(request.kind);
+  if (kind === undefined) throw malformedRequest("unknown kind of request");
+  const rule = kind[name] as Rule<Request, Rules[R]>;
+  return typeof rule === "object" ? rule.of(request) : rule;
+}
+
+/**
+ * How many bytes a request or a command of the log adds at most. Commands that no client can send add none: a full
+ * cluster has to go on.
+ */
+export function addedBy(request: { readonly kind: string }): number {
+  return kinds.has(request.kind) ? ruleOf(request as Request, "adds") : 0;
+}
+
+/** Undefined if there is no request of this kind. */
+export function needsOf(kind: string): Needs<Request> | undefined {
+  return kinds.get(kind)?.needs;
+}
+
+const wires = Object.fromEntries(Object.entries(KINDS).map(([kind, { wire }]) => [kind, wire]));
+export const REQUESTS: Messages<Request> = new Messages<Request>(
+  "kind of request",
+  readRequest,
+  wires as MessageTable<Request>,
+);
+
+const opResult: Field<OpResult> = Messages.within(() => RESULTS, "response", "range", "put", "deleteRange", "txn");
+const atRevision = { revision: [1, header, "header"] } as const;
+
+export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", readResult, {
+  range: [1, { ...atRevision, count: [4, count], more: [3, boolean], kvs: [2, listOf(keyValue)] }],
+  level: [31, { revision, entries: listOf(levelEntry), more: boolean }],
+  put: [2, { ...atRevision, prevKv: [2, optional(keyValue)] }],
+  deleteRange: [3, { ...atRevision, deleted: [2, count], prevKvs: [3, listOf(keyValue)] }],
+  txn: [4, { revision: [1, noHeader, "header"], succeeded: [2, boolean], results: [3, listOf(opResult), "responses"] }],
+  compact: [5, atRevision],
+  members: [6, { members: [2, listOf(memberInfo)], member: optional(memberInfo), peerClusterId: optional(cluster) }],
+  moveLeader: [7, {}],
+  status: [
+    8,
+    {
+      ...atRevision,
+      version: [2, text],
+      dbSize: [3, count, "dbSize"],
+      dbSizeInUse: [9, count, "dbSizeInUse"],
+      leader: [4, optional(member)],
+      raftIndex: [5, count, "raftIndex"],
+      raftTerm: [6, count, "raftTerm"],
+      raftAppliedIndex: [7, count, "raftAppliedIndex"],
+      errors: [8, listOf(text)],
+      isLearner: [10, boolean, "isLearner"],
+      stateHash: text,
+      dbSizeQuota: [12, count, "dbSizeQuota"],
+    },
+  ],
+  vitals: [32, { members: listOf(vitals) }],
+  hashKv: [9, { ...atRevision, hash: [2, uint32], compactRevision: [3, integer], hashRevision: [4, integer] }],
+  leaseGrant: [10, { ...atRevision, id: [2, lease, "ID"], ttl: [3, integer, "TTL"] }],
+  leaseRevoke: [11, atRevision],
+  leaseKeepAlive: [12, { id: [2, lease, "ID"], ttl: [3, integer, "TTL"] }],
+  leaseTimeToLive: [
+    13,
+    { id: [2, lease, "ID"], ttl: [3, integer, "TTL"], grantedTtl: [4, integer, "grantedTTL"], keys: [5, keys] },
+  ],
+  leaseList: [14, { leases: [2, listOf(leaseStatus)] }],
+  leases: [33, { leases: listOf(leaseDetails), more: boolean }],
+  snapshot: [30, { revision, session: count, bytes, isLast: boolean, aboutBytes: count, version: text }],
+  alarm: [20, { alarms: [2, listOf(alarm)] }],
+  register: [15, { clientId: count }],
+  lock: [40, { key: [2, key], token: revision }],
+  unlock: [41, {}],
+  campaign: [42, { leader: [2, leaderKey] }],
+  proclaim: [43, {}],
+  resign: [44, {}],
+  leader: [45, { kv: [2, keyValue] }],
+  users: [60, atRevision],
+  authStatus: [61, { enabled: [2, boolean], authRevision: [3, count, "authRevision"] }],
+  authenticate: [62, { token: [2, text] }],
+  userGet: [63, { roles: [2, listOf(text)] }],
+  userList: [64, { users: [2, listOf(text)] }],
+  roleGet: [65, { permissions: [2, listOf(permission), "perm"] }],
+  roleList: [66, { roles: [2, listOf(text)] }],
+});

@@ -1,0 +1,49 @@
+import type { StoreError } from "../base/errors.ts";
+import type { SoftState } from "../raft/ready.ts";
+import type { Applied, Machine } from "../state-machine/state-machine.ts";
+import type { PeerTraffic } from "../transport/peers.ts";
+
+/** A part of the member that follows the log. */
+export interface Part {
+  /** The replica is running. */
+  start?(): void;
+  /** The first entry of a new term was applied. So everything that earlier leaders have committed is applied too. */
+  termApplied?(): void;
+  applied?: ((applied: Applied) => void) | undefined;
+  /** The role, the term or the leader changed. */
+  led?(soft: SoftState): void;
+  /** A snapshot has replaced the whole state. */
+  replaced?(machine: Machine): void;
+  /** The member ends because of `error`. `stop` follows at once. */
+  failed?(error: StoreError): void;
+  /** Nothing may be proposed, written or answered any more. */
+  stop?(): void;
+  /** Called before the databases close. */
+  close?(): Promise<void>;
+}
+
+/** Gets the times that the replica measures, in seconds. */
+export interface Timings {
+  /** How long the caller of a command waits. Every fourth command is measured. */
+  readonly write: (seconds: number) => void;
+  readonly walFsync: (seconds: number) => void;
+  readonly stateFlush: (seconds: number) => void;
+  readonly peerRoundTrip: (peer: bigint, seconds: number) => void;
+}
+
+export interface ReplicaMetrics {
+  readonly proposalsCommitted: number;
+  readonly proposalsPending: number;
+  readonly proposalsFailed: number;
+  readonly dbSizeInUseBytes: number;
+  /** Changes that are applied and not flushed yet. */
+  readonly stateUnflushedBytes: number;
+  /** The first index in the log. */
+  readonly firstIndex: number;
+  /** Writes to the log that took longer than an election timeout. */
+  readonly slowDisk: number;
+  readonly snapshotsSent: number;
+  readonly peersConnected: number;
+  readonly peersKnown: number;
+  readonly peers: readonly PeerTraffic[];
+}

@@ -1,0 +1,76 @@
+/**
+ * Gives the disk space of dropped records back: after many bytes were dropped, and when the database is much larger
+ * than its records.
+ */
+import type { Logger } from "../platform/log.ts";
+import { isWasteful } from "../storage/reclaim.ts";
+import type { StateBackend } from "../storage/state-backend.ts";
+
+/** After this many dropped bytes, a run begins without a measurement of the database. */
+const MANY_BYTES = 32 << 20;
+/** If a run did not help enough, the next measurements are ignored: at most this many, for some minutes. */
+const IGNORED_MAX = 64;
+
+export class SpaceKeeper {
+  readonly #state: () => StateBackend;
+  readonly #log: Logger;
+  #running: Promise<boolean> | undefined;
+  #stopped = false;
+  /** How many measurements will be ignored from now on. */
+  #ignoring = 0;
+  /** How many measurements will be ignored after the next run. */
+  #ignoreNext = 0;
+
+  constructor(state: () => StateBackend, log: Logger) {
+    this.#state = state;
+    this.#log = log;
+  }
+
+  stop(): void {
+    this.#stopped = true;
+  }
+
+  flushed(): void {
+    if (this.#state().droppedBytes >= MANY_BYTES) void this.#reclaim();
+  }
+
+  measured(diskBytes: number): void {
+    if (!isWasteful(diskBytes, this.#state().keptBytes)) {
+      this.#ignoring = 0;
+      this.#ignoreNext = 0;
+    } else if (this.#ignoring > 0) this.#ignoring -= 1;
+    else void this.#reclaim();
+  }
+
+  /** A run under way may have missed the records that were dropped last. So wait for it, and then run again. */
+  async reclaim(): Promise<void> {
+    await this.#running;
+    await this.#run();
+  }
+
+  async #reclaim(): Promise<void> {
+    if (this.#running !== undefined || !(await this.#run())) return;
+    this.#ignoring = this.#ignoreNext;
+    this.#ignoreNext = Math.min(IGNORED_MAX, 2 * this.#ignoreNext + 1);
+  }
+
+  /** Starts a run, or joins the one under way. Resolves with false if it did not finish. */
+  #run(): Promise<boolean> {
+    this.#running ??= this.#attempt().finally(() => {
+      this.#running = undefined;
+    });
+    return this.#running;
+  }
+
+  async #attempt(): Promise<boolean> {
+    if (this.#stopped) return false;
+    try {
+      return await this.#state().reclaim();
+    } catch (error) {
+      // Go on. If the disk is broken, the next write to the log fails too, and ends the member.
+      if (!this.#stopped)
+        this.#log.warn({ error: String(error) }, "could not give back the space of dropped revisions");
+      return false;
+    }
+  }
+}

@@ -1,0 +1,101 @@
+/**
+ * How a removed member ends. It keeps running while the others may need it:
+ * - It votes until a joint configuration is over, and leads until the others know of its removal (M8).
+ * - In a cluster of two, only the removed member can tell the other one of the removal, and give it the vote that it
+ *   needs to lead (M14).
+ *
+ * There is no time limit, because the removed member may hold the last copy of the data. It logs what it waits for, and
+ * clients can still take a snapshot of its state.
+ */
+import { StoreError } from "../base/errors.ts";
+import { formatId, type MemberId } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
+import type { Logger } from "../platform/log.ts";
+import { isVoter } from "../raft/membership.ts";
+import type { ConfState } from "../raft/membership-types.ts";
+
+/** How often the removed member logs what it waits for. */
+const REMIND_MS = 60_000;
+const DELETE = "its directory can be deleted";
+
+export interface DepartureOptions {
+  readonly self: MemberId;
+  readonly name: string;
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly electionTimeoutMs: number;
+  readonly heartbeatMs: number;
+  readonly conf: () => ConfState;
+  readonly leads: () => boolean;
+  readonly isRunning: () => boolean;
+  readonly end: (error: StoreError) => void;
+}
+
+export class Departure {
+  readonly #o: DepartureOptions;
+  /**
+   * How this member learned of its removal. "applied": it applied the change from its log. "informed": another member
+   * said so. Then the others know of the removal, and this member can end.
+   */
+  #removed: "no" | "applied" | "informed" = "no";
+  /** Refuse all callers: this member is removed, and runs only because the others need it, or ends soon. */
+  waits: boolean = false;
+  #remindsAt = 0;
+
+  constructor(options: DepartureOptions) {
+    this.#o = options;
+  }
+
+  /** The error for callers while this member waits. `/readyz` shows its text. */
+  refusal(): StoreError {
+    const isInformed = this.#removed === "informed";
+    return this.#removedError(isInformed ? DELETE : `it stays until ${this.#whatFor()}: leave it running`);
+  }
+
+  /**
+   * Call this when this member has applied its removal, or when another member says that it was removed. A member that
+   * was down at its removal never gets the entry, because the leader sends it no more entries.
+   */
+  removed(by: "applied" | "informed"): void {
+    const before = this.#removed;
+    if (before !== "informed") this.#removed = by;
+    // It never gets the entry of its removal, so its data may be weeks old.
+    if (before === "no" && by === "informed") this.waits = true;
+    if (before === "no") this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#leave());
+  }
+
+  #leave(): void {
+    const { self, clock, log, heartbeatMs, conf, leads, isRunning, end } = this.#o;
+    if (!isRunning()) return;
+    const { voters } = conf();
+    const isNeeded = isVoter(conf(), self) || leads() || voters.length < 2;
+    if (this.#removed === "informed" || !isNeeded) {
+      end(this.#removedError(DELETE));
+      return;
+    }
+    this.waits = true;
+    if (clock.now() >= this.#remindsAt) {
+      log.warn(
+        { voters: voters.map(formatId) },
+        `removed; stays until ${this.#whatFor()} (docs/reference/guarantees.md)`,
+      );
+      this.#remindsAt = clock.now() + REMIND_MS;
+    }
+    clock.after(heartbeatMs, () => this.#leave());
+  }
+
+  #whatFor(): string {
+    const { self, conf } = this.#o;
+    const { voters } = conf();
+    if (isVoter(conf(), self)) return "the change that removed it is complete, which needs its vote";
+    if (voters.length < 2) return `member ${voters.map(formatId).join()}, the only voter left, knows of it`;
+    return "a quorum of the others knows of it";
+  }
+
+  #removedError(whatNow: string): StoreError {
+    const { name, self } = this.#o;
+    return new StoreError("MEMBER_REMOVED", {
+      message: `quorate: member ${name} (${formatId(self)}) was removed from the cluster; ${whatNow}`,
+    });
+  }
+}

@@ -1,0 +1,260 @@
+/**
+ * Finds the user behind an identity, and checks passwords. Hashing is slow, so the member remembers the last right
+ * password of each user. Otherwise programs that log in for each command would keep a processor busy.
+ */
+
+import { readToken, signToken, type TokenContent } from "../../auth/tokens.ts";
+import { encodeUtf8, equalBytes, toHex } from "../../base/bytes.ts";
+import { StoreError } from "../../base/errors.ts";
+import type { Clock } from "../../platform/clock.ts";
+import { PASSWORD_BYTES_MAX, PASSWORDS_WAITING_MAX, type Passwords } from "../../platform/passwords.ts";
+import type { Random } from "../../platform/random.ts";
+import type { World } from "../../platform/world.ts";
+import { type Bearer, type Identity, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
+import type { Request } from "../../protocol/requests.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { User } from "../../state-machine/auth-records.ts";
+import { hostOf } from "../../transport/address-queue.ts";
+
+export interface LoginsOptions extends Pick<World, "hmac" | "readJwt"> {
+  readonly replica: Replica;
+  readonly passwords: Passwords;
+  readonly random: Random;
+  readonly clock: Clock;
+  readonly authTokenTtlMs?: number | undefined;
+}
+
+/**
+ * The cluster's own tokens hold the number of a user. JSON Web Tokens are signed by other programs, and hold the name.
+ */
+type Login = TokenContent | { readonly name: string; readonly expiresAt: number };
+
+/** The most tokens remembered as valid. Beyond that, all are forgotten, and their signatures are checked anew. */
+const TOKENS_MAX = 10_000;
+/** A token may begin this much later. The clock of the program that has signed it may be ahead. */
+const AHEAD_MS = 60_000;
+const NEVER = Number.MAX_SAFE_INTEGER;
+/**
+ * Matches no password. It is checked for unknown names, so that the time of an answer does not tell which names exist.
+ */
+const NO_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
+/** The most requests of unauthenticated callers that wait for a linearizable read. */
+const UNAUTHENTICATED_READS_MAX = 256;
+/** Logins over sockets may fill three quarters of the queue of passwords. The rest is for changes of users. */
+const HASHES_SHARE = 0.75;
+const HASHES_MAX = HASHES_SHARE * PASSWORDS_WAITING_MAX;
+/** The most password checks for one address, so that a flood from one machine does not lock out the others. */
+const HASHES_PER_ADDRESS_MAX = 16;
+/** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
+const LOGINS_PER_HASH_MAX = 1_024;
+
+interface Fitted {
+  readonly passwordNumber: number;
+  readonly proof: Uint8Array;
+}
+
+export class Logins {
+  readonly #o: LoginsOptions;
+  /** Tokens whose signature was found valid. They are forgotten when the cluster's signing key changes. */
+  readonly #tokens = new Map<string, Login>();
+  #signingKey: Uint8Array | undefined;
+  /** The last right password of each user, as a keyed hash. */
+  readonly #fitted = new Map<number, Fitted>();
+  /** Hashes under way. After a restart, all connections of a program log in at once, and share one hash. */
+  readonly #fitting = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
+  /** The address of each password check in `#fitting` that came over a socket. */
+  readonly #addresses = new Map<string, string>();
+  /** Tokens that were just found to be no valid JWT. A frame may have many requests, and a signature is slow to verify. */
+  readonly #invalid = new Set<string>();
+  /**
+   * Callers with such a token. A rejected request is checked again after a read, where no throttle limits the work. The
+   * keys for JWTs do not change while the member runs, so the result would be the same.
+   */
+  readonly #withoutJwt = new WeakSet<Bearer>();
+  #unauthenticatedReads = 0;
+  readonly #ownKey: Uint8Array;
+  /** Logins refused since the start. */
+  failed: number = 0;
+
+  constructor(options: LoginsOptions) {
+    this.#o = options;
+    this.#ownKey = options.random.bytes(32);
+  }
+
+  /** The number of the caller's user, if it may send the request. Throws `UNAUTHENTICATED` or `PERMISSION_DENIED`. */
+  admit(request: Request, identity: Identity): number {
+    // A client that logs in may still send its old token.
+    const user = request.kind === "authenticate" ? NOBODY : this.userOf(identity);
+    const refusal = this.#o.replica.machine.access.refusal(user, request);
+    if (refusal !== undefined) throw refusal;
+    return user;
+  }
+
+  /** True for every caller while authentication is disabled. */
+  isAuthenticated(identity: Identity): boolean {
+    if (!this.#o.replica.machine.users.isOn) return true;
+    try {
+      return this.userOf(identity) !== NOBODY;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Like `Replica.linearizable`, but unauthenticated callers get only a small share of the reads that may wait. */
+  async linearizableForUnauthenticated(deadline: number): Promise<void> {
+    if (this.#unauthenticatedReads >= UNAUTHENTICATED_READS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    this.#unauthenticatedReads += 1;
+    try {
+      await this.#o.replica.linearizable(deadline);
+    } finally {
+      this.#unauthenticatedReads -= 1;
+    }
+  }
+
+  nameOf(identity: Identity): string | undefined {
+    try {
+      return this.#o.replica.machine.users.withNumber(this.userOf(identity))?.name;
+    } catch {
+      return undefined;
+    }
+  }
+
+  /** Throws `UNAUTHENTICATED` if a token is no longer valid. While authentication is off, tokens are ignored. */
+  userOf(identity: Identity): number {
+    const { users } = this.#o.replica.machine;
+    if (typeof identity === "number") return identity;
+    if (!users.isOn) return NOBODY;
+    if ("name" in identity) return users.user(identity.name)?.number ?? NOBODY;
+    const { known, isForOneCall = false } = identity;
+    const mayExpire = !isForOneCall || known === undefined;
+    const { permissions } = users;
+    if (known?.permissions === permissions && !(mayExpire && this.#isExpired(known))) return known.number;
+    const login = this.#read(identity);
+    if (login === undefined || (mayExpire && this.#isExpired(login))) throw tokenOver();
+    const user = "name" in login ? users.user(login.name) : users.withNumber(login.number);
+    const isOver = "passwordNumber" in login && login.passwordNumber !== user?.passwordNumber;
+    if (user === undefined || isOver) throw tokenOver();
+    identity.known = { permissions, number: user.number, expiresAt: login.expiresAt };
+    return user.number;
+  }
+
+  /** Most tokens never expire. For these the clock is not read, which would take as long as the rest of the check. */
+  #isExpired({ expiresAt }: Pick<Login, "expiresAt">): boolean {
+    return expiresAt < NEVER && expiresAt <= this.#o.clock.wallNow();
+  }
+
+  #read(bearer: Bearer): Login | undefined {
+    const { token } = bearer;
+    const { signingKey } = this.#o.replica.machine.users;
+    if (this.#signingKey !== signingKey || this.#tokens.size >= TOKENS_MAX) this.#tokens.clear();
+    this.#signingKey = signingKey;
+    let login = this.#tokens.get(token);
+    if (login === undefined) {
+      login = readToken(token, this.#signer) ?? this.#readJwt(bearer);
+      if (login !== undefined) this.#tokens.set(token, login);
+    }
+    return login;
+  }
+
+  /** A token without an end is refused: nobody could ever take it back. */
+  #readJwt(bearer: Bearer): Login | undefined {
+    if (this.#withoutJwt.has(bearer)) return undefined;
+    const { token } = bearer;
+    const claims = this.#invalid.has(token) ? undefined : this.#o.readJwt?.(token);
+    if (claims === undefined) {
+      this.#withoutJwt.add(bearer);
+      if (this.#invalid.size === 0) void Promise.resolve().then(() => this.#invalid.clear());
+      this.#invalid.add(token);
+      return undefined;
+    }
+    const { username, exp, nbf = 0 } = claims;
+    if (typeof username !== "string" || typeof exp !== "number" || typeof nbf !== "number") return undefined;
+    return nbf * 1_000 > this.#o.clock.wallNow() + AHEAD_MS ? undefined : { name: username, expiresAt: exp * 1_000 };
+  }
+
+  /**
+   * Returns a token if the password is right. Throws `AUTH_NOT_ENABLED`, `UNAUTHENTICATED` or `TOO_MANY_REQUESTS`.
+   * Administrators must be able to log in when the quorum is lost. So this member first looks at the users that it
+   * knows: a token for an outdated password is refused later.
+   */
+  async login(name: string, password: string, deadline: number, remote?: string): Promise<string> {
+    const { replica } = this.#o;
+    for (;;) {
+      const known = replica.machine.users.permissions;
+      try {
+        return await this.#login(name, password, remote);
+      } catch (error) {
+        if (StoreError.is(error, "TOO_MANY_REQUESTS")) throw error;
+        await (replica.machine.users.isOn
+          ? this.linearizableForUnauthenticated(deadline)
+          : replica.linearizable(deadline));
+        // If the users have changed, try again.
+        if (replica.machine.users.permissions !== known) continue;
+        if (StoreError.is(error, "UNAUTHENTICATED")) this.failed += 1;
+        throw error;
+      }
+    }
+  }
+
+  async #login(name: string, password: string, remote: string | undefined): Promise<string> {
+    const { replica } = this.#o;
+    if (!replica.machine.users.isOn) throw new StoreError("AUTH_NOT_ENABLED");
+    const user = replica.machine.users.user(name);
+    if (user !== undefined && user.hash === undefined) throw loginFailed(NO_PASSWORD);
+    if (!(await this.#fits(user, password, remote)) || user === undefined) throw loginFailed();
+    // The user may have changed while the password was hashed.
+    const { users } = replica.machine;
+    const now = users.withNumber(user.number);
+    if (!users.isOn || now?.passwordNumber !== user.passwordNumber) throw loginFailed();
+    const { authTokenTtlMs = Infinity, clock } = this.#o;
+    const expiresAt = Math.min(NEVER, Math.ceil(clock.wallNow() + authTokenTtlMs));
+    return signToken({ ...user, expiresAt }, this.#signer);
+  }
+
+  async #fits(user: User | undefined, password: string, remote: string | undefined): Promise<boolean> {
+    const { hmac, passwords } = this.#o;
+    const bytes = encodeUtf8(password);
+    if (bytes.length > PASSWORD_BYTES_MAX) return false;
+    const proof = hmac(this.#ownKey, bytes);
+    const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
+    const address = remote === undefined || this.#fitting.has(name) ? undefined : hostOf(remote);
+    // Before the cache. Otherwise a rejection would show that a password is wrong, and guessing would cost no hash.
+    if (address !== undefined) this.#requireFreeHash(address);
+    const last = user && this.#fitted.get(user.number);
+    if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
+      return true;
+    if (address !== undefined) this.#addresses.set(name, address);
+    const fitting = this.#fitting.get(name) ?? { fits: passwords.fits(password, user?.hash || NO_HASH), logins: 0 };
+    if (++fitting.logins > LOGINS_PER_HASH_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    this.#fitting.set(name, fitting);
+    const fits = await fitting.fits.finally(() => {
+      this.#fitting.delete(name);
+      this.#addresses.delete(name);
+    });
+    if (!fits || user === undefined) return false;
+    this.#fitted.set(user.number, { passwordNumber: user.passwordNumber, proof });
+    return true;
+  }
+
+  #requireFreeHash(address: string): void {
+    const same = [...this.#addresses.values()].filter((each) => each === address).length;
+    if (this.#addresses.size >= HASHES_MAX || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+  }
+
+  get #signer(): Parameters<typeof signToken>[1] {
+    const { hmac, replica } = this.#o;
+    return { hmac, signingKey: replica.machine.users.signingKey, clusterId: replica.machine.clusterId };
+  }
+}
+
+/** etcd's texts, which its clients know. */
+const LOGIN_FAILED = "etcdserver: authentication failed, invalid user ID or password";
+const NO_PASSWORD = "auth: authentication failed, password was given for no password user";
+
+function loginFailed(message: string = LOGIN_FAILED): StoreError {
+  return new StoreError("UNAUTHENTICATED", { message });
+}
+
+function tokenOver(): StoreError {
+  return new StoreError("UNAUTHENTICATED", { message: TOKEN_OVER });
+}

@@ -1,0 +1,446 @@
+/**
+ * Keeps the leases while this member leads: renews them, and proposes revokes and checkpoints when they are due.
+ * lease/expiry.ts has the deadlines.
+ *
+ * Its proposals have the leader's term and are never forwarded. Otherwise a deposed leader could end a lease that the
+ * new leader has renewed (B49).
+ */
+import { deferred } from "../../base/deferred.ts";
+import { StoreError } from "../../base/errors.ts";
+import { type LeaseId, leaseId, NO_LEASE, type Term } from "../../base/ids.ts";
+import { Expiry, type Renewal } from "../../lease/expiry.ts";
+import type { Lease } from "../../lease/lease.ts";
+import type { Lessor } from "../../lease/lessor.ts";
+import { effectiveTtl } from "../../lease/ttl.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Random } from "../../platform/random.ts";
+import { NOBODY } from "../../protocol/identity.ts";
+import type {
+  LeaseGrantRequest,
+  LeaseKeepAliveRequest,
+  LeasesRequest,
+  LeaseTimeToLiveRequest,
+} from "../../protocol/requests.ts";
+import type {
+  LeaseDetails,
+  LeaseKeepAliveResult,
+  LeasesResult,
+  LeaseTimeToLiveResult,
+  ResultOf,
+} from "../../protocol/responses.ts";
+import { randomId } from "../../replica/bootstrap.ts";
+import type { Part } from "../../replica/observer.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { LeaseGrantCommand } from "../../state-machine/command.ts";
+import type { Machine } from "../../state-machine/state-machine.ts";
+
+/** How often deadlines are checked, and so how late a lease may end in a healthy cluster. */
+const ROUND_MS = 250;
+/** The most unapplied revokes. This limits memory. */
+const REVOKES_MAX = 256;
+/** The most leases in one checkpoint entry, as in etcd. */
+const CHECKPOINTS_MAX = 1_000;
+/** How many leases of an earlier leader get their deadlines in one turn. */
+const ADOPTED_PER_TURN = 2_000;
+/** The most leases in one answer about all of them. */
+const DETAILS_MAX = 1_000;
+/** The most bytes of keys in that answer, roughly. Between members, a larger message would delay heartbeats. */
+const DETAILS_BYTES_MAX = 1 << 20;
+/** The pause before a follower asks the leader again, as in etcd (etcd-semantics 5.5). */
+const RETRY_MS = 50;
+
+/** Requests that only the leader can answer. */
+type Question = LeaseKeepAliveRequest | LeaseTimeToLiveRequest | LeasesRequest;
+
+export interface LeaseKeeperOptions {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly electionTimeoutMs: number;
+  readonly heartbeatMs: number;
+  readonly leaseCheckpointIntervalMs?: number | undefined;
+  readonly replica: Pick<Replica, "soft" | "machine" | "atBoundary" | "ask" | "propose" | "linearizable">;
+}
+
+interface Clearing {
+  readonly mark: number;
+  readonly done: Promise<void>;
+}
+
+export class LeaseKeeper implements Part {
+  readonly #o: LeaseKeeperOptions;
+  readonly #expiry: Expiry;
+  /** The term in which this member keeps the leases: from the first applied entry of that term, as long as it leads. */
+  #term: Term | undefined;
+  #lessor: Lessor | undefined;
+  #timer: Timer | undefined;
+  #lastRoundAt = 0;
+  /** Callers that wait for a revoke: until it is applied or lost, or until this member no longer leads. */
+  readonly #revokeEnds = new Map<Lease, Set<() => void>>();
+  readonly #clearing = new Map<Lease, Clearing>();
+  #checkpointing = false;
+  /** Ends every wait when the member stops. */
+  readonly #waits = new Set<(error: StoreError) => void>();
+  #stopped = false;
+  /** Keep-alives with which this member, as the leader, has renewed a lease. */
+  renewed = 0;
+  /** Keep-alives of this member's clients that renewed nothing. */
+  renewalsFailed = 0;
+
+  constructor(options: LeaseKeeperOptions) {
+    this.#o = options;
+    this.#expiry = new Expiry({ checkpointIntervalMs: options.leaseCheckpointIntervalMs });
+  }
+
+  start(): void {
+    this.replaced(this.#o.replica.machine);
+    this.#lastRoundAt = this.#o.clock.now();
+    this.#timer = this.#o.clock.every(ROUND_MS, () => this.#round());
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#timer?.cancel();
+    for (const end of [...this.#waits]) end(new StoreError("STOPPED"));
+    this.#demote();
+  }
+
+  /** All checkpoints of earlier leaders are applied now. */
+  termApplied(): void {
+    this.led();
+  }
+
+  replaced(machine: Machine): void {
+    if (this.#lessor !== undefined) this.#lessor.observer = undefined;
+    this.#lessor = machine.lessor;
+    this.#lessor.observer = {
+      granted: (lease) => this.#expiry.granted(lease, this.#o.clock.now()),
+      revoked: (lease) => {
+        this.#expiry.revoked(lease);
+        this.#revokeEnded(lease);
+      },
+    };
+  }
+
+  /** Begins to keep the leases if this member leads now, and stops if it no longer does. */
+  led(): void {
+    if (this.#stopped) return;
+    const { machine, soft } = this.#o.replica;
+    const { role, term } = soft;
+    if (this.#term !== undefined && (role !== "leader" || term !== this.#term)) this.#demote();
+    if (this.#term !== undefined || role !== "leader") return;
+    // All checkpoints of earlier leaders come before the first entry of this term.
+    if (machine.applied.term !== term) return;
+    this.#term = term;
+    this.#expiry.promote(machine.lessor.leases(), this.#o.clock.now());
+    this.#adopt(term);
+  }
+
+  /** Throws `LEASE_TTL_TOO_LARGE`. */
+  grantCommand(request: LeaseGrantRequest): LeaseGrantCommand {
+    const ttl = effectiveTtl(request.ttl, this.#o.electionTimeoutMs);
+    let id = request.id ?? NO_LEASE;
+    const isChosenHere = id === NO_LEASE;
+    while (id === NO_LEASE || (isChosenHere && this.#o.replica.machine.lessor.lookup(id) !== undefined)) {
+      id = leaseId(BigInt.asUintN(63, randomId(this.#o.random)));
+    }
+    return { kind: "leaseGrant", id, ttl };
+  }
+
+  async keepAlive(request: LeaseKeepAliveRequest, deadline: number): Promise<LeaseKeepAliveResult> {
+    let ttl = 0;
+    try {
+      const answer = await this.handle(request, deadline);
+      ttl = answer.ttl;
+      return answer;
+    } finally {
+      if (ttl === 0) this.renewalsFailed += 1;
+    }
+  }
+
+  /** Answers as the leader, or asks the leader. While there is no leader, tries again until the deadline. */
+  async handle<Q extends Question>(request: Q, deadline: number): Promise<ResultOf<Q>> {
+    const { clock, replica } = this.#o;
+    for (;;) {
+      try {
+        const { role, leader } = replica.soft;
+        if (role === "leader") return (await this.serve(request, deadline)) as ResultOf<Q>;
+        if (leader === undefined) throw new StoreError("NO_LEADER");
+        return await replica.ask(leader, request, deadline);
+      } catch (error) {
+        if (this.#stopped) throw new StoreError("STOPPED", { cause: error });
+        if (!isTemporary(error)) throw error;
+        if (clock.now() + RETRY_MS >= deadline) {
+          throw StoreError.is(error, "NO_LEADER") ? error : new StoreError("TIMEOUT", { cause: error });
+        }
+      }
+      await this.#within(new Promise<void>(() => {}), clock.now() + RETRY_MS).catch(() => {});
+    }
+  }
+
+  /** Answers as the leader. Throws `NOT_LEADER` if this member does not lead. */
+  serve(request: Question, deadline: number): Promise<LeaseKeepAliveResult | LeaseTimeToLiveResult | LeasesResult> {
+    switch (request.kind) {
+      case "leaseKeepAlive":
+        return this.#keepAlive(request.id, deadline);
+      case "leaseTimeToLive":
+        return this.#timeToLive(request.id, request.keys === true, deadline);
+      case "leases":
+        return this.#details(request, deadline);
+    }
+  }
+
+  async #keepAlive(id: LeaseId, deadline: number): Promise<LeaseKeepAliveResult> {
+    const { clock, replica } = this.#o;
+    const arrivedAt = clock.now();
+    for (;;) {
+      const term = await this.#primary(deadline);
+      const lease = replica.machine.lessor.lookup(id);
+      if (lease === undefined) {
+        // The grant may be committed and not applied here yet.
+        await replica.linearizable(deadline);
+        if (replica.machine.lessor.lookup(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
+        continue;
+      }
+      const renewal: Renewal = this.#expiry.renew(lease, arrivedAt);
+      switch (renewal.kind) {
+        case "demoted":
+          throw new StoreError("NOT_LEADER");
+        case "revoking":
+          await this.#revokeEnd(lease, deadline);
+          break;
+        case "checkpointed":
+          await this.#within(this.#clear(lease, renewal.mark, term), deadline);
+          break;
+        case "renewed":
+          await replica.linearizable(deadline, id);
+          // If another member leads by now, the read proves nothing about this member's deadlines.
+          if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+          this.renewed += 1;
+          return {
+            kind: "leaseKeepAlive",
+            id,
+            ttl: replica.machine.lessor.lookup(id) === lease ? lease.grantedTtl : 0,
+          };
+      }
+    }
+  }
+
+  async #timeToLive(id: LeaseId, keys: boolean, deadline: number): Promise<LeaseTimeToLiveResult> {
+    const { clock, replica } = this.#o;
+    const term = await this.#primary(deadline);
+    // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
+    await replica.linearizable(deadline);
+    // Wait until no entry is half applied: a lease may have lost only some of its keys.
+    await this.#within(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    const left = this.#expiry.timeToLive(replica.machine.lessor.lookup(id), clock.now());
+    if (left === undefined) throw new StoreError("NOT_LEADER");
+    return { kind: "leaseTimeToLive", id, ...left, keys: keys ? replica.machine.leaseKeys(id) : [] };
+  }
+
+  /**
+   * Looks at all leases that the user may see, a part of them in each turn, and returns the first ones in the order asked
+   * for.
+   */
+  async #details({ by, after, limit = 0, user = NOBODY }: LeasesRequest, deadline: number): Promise<LeasesResult> {
+    const { clock, replica } = this.#o;
+    const term = await this.#primary(deadline);
+    await replica.linearizable(deadline);
+    const most = limit <= 0 ? DETAILS_MAX : Math.min(limit, DETAILS_MAX);
+    const { lessor, access } = replica.machine;
+    let first: Lease[] = [];
+    let more = false;
+    const cut = (): void => {
+      first = first.filter((lease) => lessor.lookup(lease.id) === lease);
+      first.sort(by === "end" ? byDeadline : byId);
+      more ||= first.length > most;
+      first.length = Math.min(first.length, most);
+    };
+    let left = ADOPTED_PER_TURN;
+    for (const lease of lessor.leases()) {
+      left -= 1 + (lease.keys?.size ?? 0);
+      if (left <= 0) {
+        left = ADOPTED_PER_TURN;
+        await this.#within(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
+        if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+      }
+      if (by !== "end" && after !== undefined && lease.id <= after) continue;
+      if (!access.seesLease(user, lease)) continue;
+      // This starts the timer of a lease that has none yet.
+      this.#expiry.timeToLive(lease, clock.now());
+      if (first.push(lease) >= 2 * DETAILS_MAX) cut();
+    }
+    // Wait until no entry is half applied: a lease may have lost only some of its keys.
+    await this.#within(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    cut();
+    const { keys } = replica.machine.store;
+    const leases: LeaseDetails[] = [];
+    let room = DETAILS_BYTES_MAX;
+    for (const lease of first) {
+      if (room <= 0) break;
+      const readable = access.readableKeys(user, lease);
+      const [one] = readable;
+      const details = { id: lease.id, ...this.#expiry.timeToLive(lease, clock.now())!, keys: readable.size };
+      const key = one === undefined ? undefined : keys.nameOf(one);
+      leases.push(key === undefined ? details : { ...details, key });
+      room -= key?.length ?? 0;
+    }
+    return { kind: "leases", leases, more: more || leases.length < first.length };
+  }
+
+  /** The term in which this member keeps the leases. Throws `NOT_LEADER` if it does not. */
+  async #primary(deadline: number): Promise<Term> {
+    const { role, term } = this.#o.replica.soft;
+    if (role !== "leader") throw new StoreError("NOT_LEADER");
+    // A new leader keeps the leases from the first entry of its term on. The read waits for that entry.
+    if (this.#term !== term) await this.#o.replica.linearizable(deadline);
+    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    return term;
+  }
+
+  #keeps(term: Term): boolean {
+    const soft = this.#o.replica.soft;
+    return !this.#stopped && this.#term === term && soft.role === "leader" && soft.term === term;
+  }
+
+  #round(): void {
+    const { clock, heartbeatMs, replica } = this.#o;
+    const now = clock.now();
+    const late = now - this.#lastRoundAt > ROUND_MS + 3 * heartbeatMs;
+    this.#lastRoundAt = now;
+    const term = this.#term;
+    if (term === undefined) return;
+    if (!late) {
+      this.#propose(term);
+      return;
+    }
+    // After a pause of this process, another member may lead, and keep-alives may wait in the sockets. An answered read
+    // shows that this member still leads. By then it has also read the keep-alives.
+    replica.linearizable(now + 2 * ROUND_MS).then(
+      () => this.#propose(term),
+      () => {}, // The next round tries again.
+    );
+  }
+
+  #propose(term: Term): void {
+    if (!this.#keeps(term)) return;
+    this.#revokeDue(term);
+    this.#checkpointDue(term);
+  }
+
+  #revokeDue(term: Term): void {
+    const room = REVOKES_MAX - this.#expiry.pendingRevokes;
+    if (room <= 0) return;
+    for (const lease of this.#expiry.due(this.#o.clock.now(), room)) void this.#revoke(lease, term);
+  }
+
+  async #revoke(lease: Lease, term: Term): Promise<void> {
+    try {
+      // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
+      await this.#o.replica.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyIn: term });
+    } catch (error) {
+      if (!this.#keeps(term) || !StoreError.is(error) || error.outcome !== "rejected") return;
+      this.#expiry.lostRevoke(lease);
+      this.#revokeEnded(lease);
+      return;
+    }
+    if (this.#keeps(term)) this.#revokeDue(term);
+  }
+
+  #checkpointDue(term: Term): void {
+    if (this.#checkpointing) return;
+    const due = this.#expiry.checkpointsDue(this.#o.clock.now(), CHECKPOINTS_MAX);
+    if (due.length === 0) return;
+    const checkpoints = due.map(({ lease, remainingTtl }) => ({ id: lease.id, remainingTtl }));
+    this.#checkpointing = true;
+    const done = (): void => {
+      this.#checkpointing = false;
+    };
+    // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
+    // renewed, the next keep-alive undoes it (`#clear`).
+    this.#o.replica
+      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyIn: term })
+      .then(done, done);
+  }
+
+  /** Proposes a checkpoint of the full TTL, which replaces the old one. All callers that wait for it share it. */
+  #clear(lease: Lease, mark: number, term: Term): Promise<void> {
+    const under = this.#clearing.get(lease);
+    if (under !== undefined && under.mark >= mark) return under.done;
+    const checkpoints = [{ id: lease.id, remainingTtl: lease.grantedTtl }];
+    const done = this.#o.replica
+      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyIn: term })
+      .then(({ outcome }) => {
+        if (!outcome.ok) throw outcome.error;
+        this.#expiry.cleared(lease, mark);
+      })
+      .finally(() => {
+        if (this.#clearing.get(lease)?.done === done) this.#clearing.delete(lease);
+      });
+    this.#clearing.set(lease, { mark, done });
+    return done;
+  }
+
+  #adopt(term: Term): void {
+    if (this.#term !== term || this.#expiry.adopt(ADOPTED_PER_TURN)) return;
+    this.#o.clock.defer(() => this.#adopt(term));
+  }
+
+  #demote(): void {
+    if (this.#term === undefined) return;
+    this.#term = undefined;
+    this.#expiry.demote();
+    this.#clearing.clear();
+    for (const lease of [...this.#revokeEnds.keys()]) this.#revokeEnded(lease);
+  }
+
+  #revokeEnd(lease: Lease, deadline: number): Promise<void> {
+    const ended = deferred<void>();
+    let waiting = this.#revokeEnds.get(lease);
+    if (waiting === undefined) this.#revokeEnds.set(lease, (waiting = new Set()));
+    waiting.add(ended.resolve);
+    return this.#within(ended.promise, deadline).finally(() => waiting.delete(ended.resolve));
+  }
+
+  #revokeEnded(lease: Lease): void {
+    const waiting = this.#revokeEnds.get(lease);
+    if (waiting === undefined) return;
+    this.#revokeEnds.delete(lease);
+    for (const end of waiting) end();
+  }
+
+  /** Rejects with `TIMEOUT` at the deadline, and with `STOPPED` when the member stops. */
+  #within<T>(promise: Promise<T>, deadline: number): Promise<T> {
+    const { clock } = this.#o;
+    return new Promise((resolve, reject) => {
+      const end = (error: unknown): void => {
+        done();
+        reject(error);
+      };
+      const timer = clock.after(Math.max(0, deadline - clock.now()), () => end(new StoreError("TIMEOUT")));
+      const done = (): void => {
+        this.#waits.delete(end);
+        timer.cancel();
+      };
+      this.#waits.add(end);
+      promise.then((value) => {
+        done();
+        resolve(value);
+      }, end);
+    });
+  }
+}
+
+const byId = (a: Lease, b: Lease): number => (a.id < b.id ? -1 : 1);
+const byDeadline = (a: Lease, b: Lease): number => a.deadline - b.deadline || byId(a, b);
+
+/** Whether another attempt may succeed. These requests may safely be repeated. */
+function isTemporary(error: unknown): boolean {
+  return (
+    StoreError.is(error, "NOT_LEADER") ||
+    StoreError.is(error, "NO_LEADER") ||
+    StoreError.is(error, "LEADER_CHANGED") ||
+    StoreError.is(error, "CONNECTION_LOST")
+  );
+}

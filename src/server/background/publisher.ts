@@ -1,0 +1,103 @@
+/** Records this member's name and addresses in the cluster. */
+import type { Clock } from "../../platform/clock.ts";
+import type { Disk } from "../../platform/disk.ts";
+import type { Logger } from "../../platform/log.ts";
+import { THE_MEMBER } from "../../protocol/identity.ts";
+import type { Part } from "../../replica/observer.ts";
+import type { Bootstrap } from "../../replica/options.ts";
+import type { Replica } from "../../replica/replica.ts";
+import { recordOwnUrl } from "./own-address.ts";
+
+const ATTEMPT_MS = 5_000;
+
+export interface PublisherOptions {
+  readonly name: string;
+  readonly bootstrap: Bootstrap;
+  readonly clock: Clock;
+  readonly disk: Disk;
+  readonly log: Logger;
+  readonly heartbeatMs: number;
+  readonly replica: Pick<
+    Replica,
+    "id" | "peerUrl" | "isRunning" | "soft" | "machine" | "linearizable" | "propose" | "changeMembers"
+  >;
+  /** Undefined while the member does not listen for clients yet. Empty if it never will. */
+  readonly clientUrls: () => readonly string[] | undefined;
+}
+
+export class Publisher implements Part {
+  readonly #o: PublisherOptions;
+  #busy = false;
+  #peerUrlSettled = false;
+
+  constructor(options: PublisherOptions) {
+    this.#o = options;
+  }
+
+  led(): void {
+    this.publish();
+  }
+
+  /** The first entry of the log may have replaced this member's record with the leader's version of it. */
+  termApplied(): void {
+    this.publish();
+  }
+
+  /** Call this when the member's addresses are known. */
+  publish(): void {
+    const { name, bootstrap, clock, replica, clientUrls } = this.#o;
+    if (this.#busy || !replica.isRunning || replica.soft.leader === undefined) return;
+    const { id } = replica;
+    const mine = replica.machine.members().find((member) => member.id === id);
+    if (mine === undefined) return;
+    const deadline = clock.now() + ATTEMPT_MS;
+    // A static cluster knows every peer address. A member that joins must record its own.
+    const ownUrl = bootstrap.kind === "static" ? undefined : replica.peerUrl;
+    if (ownUrl !== undefined && !this.#peerUrlSettled) {
+      const settled = this.#recordPeerUrl(ownUrl, deadline).then(() => {
+        this.#peerUrlSettled = true;
+      });
+      this.#goOn(settled, 0);
+      return;
+    }
+    const urls = clientUrls();
+    if (mine.name === name && (urls === undefined || urls.length === 0 || sameList(mine.clientUrls, urls))) return;
+    if (urls !== undefined)
+      this.#goOn(replica.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
+  }
+
+  /** After the start, runs until it has succeeded once. Later changes of the address come from an operator. */
+  async #recordPeerUrl(peerUrl: string, deadline: number): Promise<void> {
+    const { disk, log, replica } = this.#o;
+    // An operator's change may still be in the log and not applied.
+    await replica.linearizable(deadline);
+    const { id, machine } = replica;
+    const recorded = machine.members().find((member) => member.id === id)?.peerUrls ?? [];
+    await recordOwnUrl(peerUrl, {
+      disk,
+      log,
+      recorded,
+      update: (url) =>
+        replica.changeMembers(
+          { kind: "memberUpdate", id, peerUrls: [url] },
+          [{ action: "updateNode", id }],
+          deadline,
+          THE_MEMBER,
+        ),
+    });
+  }
+
+  /** After the attempt, checks again whether everything is recorded. */
+  #goOn(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatMs): void {
+    this.#busy = true;
+    const again = (ms: number) => (): void => {
+      this.#busy = false;
+      this.#o.clock.after(ms, () => this.publish());
+    };
+    attempt.then(again(afterMs), again(this.#o.heartbeatMs));
+  }
+}
+
+function sameList(a: readonly string[], b: readonly string[]): boolean {
+  return a.length === b.length && a.every((item, i) => item === b[i]);
+}

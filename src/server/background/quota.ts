@@ -1,0 +1,160 @@
+/**
+ * The quota of this member (etcd-semantics 7.4). A write that would exceed it is refused, and raises an alarm in the
+ * whole cluster. While the alarm is active, every member refuses writes that need space. This member ends the alarm
+ * when it has space again.
+ *
+ * Names and revisions of all keys are in memory. If they take half of the memory that the process may use, that raises
+ * the alarm too.
+ */
+import { badConfig, StoreError } from "../../base/errors.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
+import { addedBy, ruleOf } from "../../protocol/request-table.ts";
+import type { Request } from "../../protocol/requests.ts";
+import type { Part } from "../../replica/observer.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { AlarmCommand } from "../../state-machine/command.ts";
+import type { Applied } from "../../state-machine/state-machine.ts";
+
+/** etcd's default. */
+const DEFAULT_BYTES = 2 * 1024 ** 3;
+/** etcd warns above this size, because opening a member and sending snapshots take long. */
+const LARGE_BYTES = 8 * 1024 ** 3;
+/** How often a member checks the memory that its keys take, and whether a full member has space again. */
+const LOOK_MS = 1_000;
+/**
+ * The alarm ends when a tenth of the quota is free. With only a few free bytes, the next write would raise it again.
+ */
+const RELEASE_AT = 0.9;
+const PROPOSE_MS = 5_000;
+/** The share of the process's memory that keys may take. */
+const KEYS_SHARE = 0.5;
+/** The log warns once at this share of that memory. */
+const WARN_AT = 0.8;
+
+/** Returns `Infinity` if there is no quota. Throws `BAD_CONFIG`. */
+export function quotaOf(quotaBytes: number): number {
+  if (!Number.isSafeInteger(quotaBytes)) {
+    throw badConfig(`quotaBytes must be a whole number, not ${quotaBytes}`);
+  }
+  if (quotaBytes < 0) return Infinity;
+  return quotaBytes === 0 ? DEFAULT_BYTES : quotaBytes;
+}
+
+export interface QuotaKeeperOptions {
+  readonly clock: Clock;
+  readonly log: Logger;
+  /** 0: etcd's default of 2 GiB. Below 0: no quota. */
+  readonly quotaBytes: number;
+  /** Memory that the process may use. Default: no limit for keys. */
+  readonly memoryBytes?: number | undefined;
+  readonly replica: Pick<Replica, "id" | "machine" | "usedBytes" | "propose">;
+}
+
+export class QuotaKeeper implements Part {
+  readonly #o: QuotaKeeperOptions;
+  readonly #quota: number;
+  readonly #keyQuota: number;
+  #keysAreMany = false;
+  #warned = false;
+  #timer: Timer | undefined;
+  /** A proposal of this keeper is under way. */
+  #proposing = false;
+  #stopped = false;
+
+  constructor(options: QuotaKeeperOptions) {
+    const { quotaBytes, memoryBytes = Infinity, log } = options;
+    this.#o = options;
+    this.#quota = quotaOf(quotaBytes);
+    this.#keyQuota = this.#quota === Infinity ? Infinity : Math.floor(memoryBytes * KEYS_SHARE);
+    if (this.#quota > LARGE_BYTES && this.#quota !== Infinity) {
+      log.warn(
+        { quotaBytes, most: LARGE_BYTES },
+        "the quota is larger than recommended: restarts and snapshots take long",
+      );
+    }
+  }
+
+  /** 0: no quota. */
+  get quotaBytes(): number {
+    return this.#quota === Infinity ? 0 : this.#quota;
+  }
+
+  /** The memory that keys may take. 0: no quota. */
+  get keyQuotaBytes(): number {
+    return this.#keyQuota === Infinity ? 0 : this.#keyQuota;
+  }
+
+  start(): void {
+    this.#timer = this.#o.clock.every(LOOK_MS, () => this.#look());
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#timer?.cancel();
+  }
+
+  /**
+   * Call this before all other checks, as etcd does. Raises the alarm and throws `NO_SPACE` if the request does not
+   * fit.
+   */
+  admit(request: Request): void {
+    const bytes = ruleOf(request, "adds");
+    if (bytes === 0 || this.#o.replica.usedBytes + bytes < this.#quota) return;
+    this.#raise();
+    throw new StoreError("NO_SPACE");
+  }
+
+  /** A write that takes the state above the quota succeeds. But it raises the alarm, so later writes are refused. */
+  applied({ envelope, outcome }: Applied): void {
+    if (envelope === undefined || !outcome.ok) return;
+    const hasNoRoom = this.#keysAreMany || this.#o.replica.usedBytes >= this.#quota;
+    if (hasNoRoom && addedBy(envelope.command) > 0) this.#raise();
+  }
+
+  /** The alarm of this member is active. */
+  get isFull(): boolean {
+    return this.#o.replica.machine.alarms.isActive(this.#o.replica.id, "nospace");
+  }
+
+  /** If the proposal is lost, the next write that does not fit raises the alarm again. */
+  #raise(): void {
+    if (this.isFull || this.#proposing || this.#stopped) return;
+    const { usedBytes, machine } = this.#o.replica;
+    this.#o.log.warn(
+      { usedBytes, quotaBytes: this.quotaBytes, keyBytes: machine.metrics.keyBytes, keyQuotaBytes: this.keyQuotaBytes },
+      "out of space: writes are refused",
+    );
+    this.#propose("activate");
+  }
+
+  #look(): void {
+    const { usedBytes, machine } = this.#o.replica;
+    const { keyBytes } = machine.metrics;
+    // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has ended the alarm,
+    // this one write is needed: a compaction forgets deleted keys only after a later revision.
+    this.#keysAreMany = keyBytes >= this.#keyQuota;
+    if (this.isFull && usedBytes <= this.#quota * RELEASE_AT && keyBytes <= this.#keyQuota * RELEASE_AT) {
+      this.#propose("deactivate");
+    }
+    const isNear = keyBytes >= this.#keyQuota * WARN_AT;
+    if (isNear && !this.#warned) {
+      this.#o.log.warn(
+        { keyBytes, keyQuotaBytes: this.#keyQuota },
+        "the keys take much memory: writes will be refused at the limit",
+      );
+    }
+    this.#warned = isNear;
+  }
+
+  #propose(action: AlarmCommand["action"]): void {
+    if (this.#proposing || this.#stopped) return;
+    this.#proposing = true;
+    const { clock, replica } = this.#o;
+    const { id: member } = replica;
+    const done = (): void => {
+      this.#proposing = false;
+    };
+    replica.propose({ kind: "alarm", action, member, alarm: "nospace" }, clock.now() + PROPOSE_MS).then(done, done);
+  }
+}

@@ -1,0 +1,25 @@
+import { FAILURES, isError, StoreError } from "../../base/errors.ts";
+import { GRPC, GrpcError, refusalOf } from "../../protocol/etcd/status.ts";
+import { ruleOf } from "../../protocol/request-table.ts";
+import type { Request } from "../../protocol/requests.ts";
+import type { HttpExchange } from "../../transport/http-exchange.ts";
+import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
+import type { Service } from "../service.ts";
+
+/**
+ * Turns an error into the answer for the caller. An error that is neither a `GrpcError` nor a `StoreError` is a fault of
+ * quorate: it is logged, and the caller learns no details.
+ */
+export function refusalFor(service: Service, exchange: HttpExchange, error: unknown, request?: Request): GrpcError {
+  if (error instanceof GrpcError || StoreError.is(error)) return refusalOf(error, request);
+  const stack = isError(error) ? error.stack : undefined;
+  const { remote, path } = exchange.request;
+  service.log.error({ remote, path, error: String(error), stack }, "a request failed with an unexpected error");
+  return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
+}
+
+/** Throws if the memory budget has no room for the response to a read. A client must get the result of a write. */
+export function admitResponse({ account }: HttpExchange, request: Request | undefined, bytes: number): void {
+  if (bytes <= REQUEST_OVERHEAD || request === undefined || account.hasRoom(bytes)) return;
+  if (ruleOf(request, "changes") === "nothing") throw new StoreError("TOO_MANY_REQUESTS");
+}

@@ -1,0 +1,175 @@
+/**
+ * `/health`, `/livez`, `/readyz`, `/metrics` and `/version`, as etcd answers them (etcd-semantics 12.4 to 12.6). They
+ * need no login, and show no keys.
+ */
+
+import { messageOf } from "../../base/errors.ts";
+import { VERSION } from "../../base/version.ts";
+import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
+import { THE_MEMBER } from "../../protocol/identity.ts";
+import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
+import {
+  type HttpAnswer,
+  type HttpExchange,
+  sendAnswer,
+  serveReads,
+  textAnswer,
+} from "../../transport/http-exchange.ts";
+import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
+import type { Service } from "../service.ts";
+
+const TEXT = "text/plain; charset=utf-8";
+const JSON_TYPE = "application/json";
+/** How long `/health` waits for a leader, because a member that has just started does not know one yet. */
+const LEADER_MS = 500;
+
+/** The active alarms, in capitals as in etcd's answers. */
+const alarmsOf = (service: Service): readonly string[] => service.alarms().map(({ alarm }) => alarm.toUpperCase());
+
+async function read(service: Service, serializable: boolean, timeoutMs = service.requestTimeoutMs): Promise<void> {
+  const { applyLagMs } = service;
+  // The read would wait for its whole timeout. A probe gives up long before that, and never learns the reason.
+  if (!serializable && applyLagMs > APPLY_LAG_MS_MAX) {
+    throw new Error(`applying is stalled: a committed entry has waited for ${Math.round(applyLagMs / 1_000)} s`);
+  }
+  const key = Uint8Array.of(0);
+  await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, THE_MEMBER);
+}
+
+/** Anybody may ask for `/metrics`, and making the page takes milliseconds. So requests this close together share one. */
+const METRICS_MS = 20;
+/** The memory of a request for a page while it waits. */
+const PAGE_COST = 4 * REQUEST_OVERHEAD;
+
+export class HealthPages {
+  readonly #service: Service;
+  readonly #counts: { healthy: number; unhealthy: number };
+  /** Requests that wait for the next page of metrics. */
+  #scrapes: ((answer: Promise<HttpAnswer>) => void)[] = [];
+  #isRendering = false;
+  #nextRenderAt = 0;
+
+  /** `counts`: how often `/health` found the member healthy or unhealthy. */
+  constructor(service: Service, counts: { healthy: number; unhealthy: number }) {
+    this.#service = service;
+    this.#counts = counts;
+  }
+
+  serve(exchange: HttpExchange): void {
+    const { account } = exchange;
+    if (!account.hasRoom(PAGE_COST)) {
+      sendAnswer(exchange, textAnswer(429, "too many requests\n"));
+      return;
+    }
+    serveReads(exchange, async (path) => {
+      // A probe may wait for a leader long after its caller has gone.
+      account.hold(PAGE_COST);
+      try {
+        const answer = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthAnswer(path, this.#service));
+        if (/^\/health(\?|$)/.test(path)) this.#counts[answer.status === 200 ? "healthy" : "unhealthy"] += 1;
+        return answer;
+      } finally {
+        account.hold(-PAGE_COST);
+      }
+    });
+  }
+
+  /** The page is never older than the request. */
+  #metrics(): Promise<HttpAnswer> {
+    return new Promise((resolve) => {
+      this.#scrapes.push(resolve);
+      if (!this.#isRendering) void this.#render();
+    });
+  }
+
+  async #render(): Promise<void> {
+    const { clock } = this.#service;
+    this.#isRendering = true;
+    while (this.#scrapes.length > 0) {
+      const waitMs = this.#nextRenderAt - clock.now();
+      if (waitMs > 0) await new Promise<void>((resolve) => clock.after(waitMs, resolve));
+      const scrapes = this.#scrapes;
+      this.#scrapes = [];
+      const begunAt = clock.now();
+      const answer = healthAnswer("/metrics", this.#service);
+      await answer.catch(() => {});
+      // With many watchers a page takes longer. Then the pause is longer too.
+      this.#nextRenderAt = clock.now() + Math.min(1_000, Math.max(METRICS_MS, 9 * (clock.now() - begunAt)));
+      for (const [i, resolve] of scrapes.entries()) {
+        resolve(answer);
+        // Each response gets its own copy of the page.
+        if (i % 16 === 15) await new Promise<void>((next) => clock.defer(next));
+      }
+    }
+    this.#isRendering = false;
+  }
+}
+
+export async function healthAnswer(path: string, service: Service): Promise<HttpAnswer> {
+  const [route = "", query = ""] = path.split("?", 2);
+  const parameters = new URLSearchParams(query);
+  if (route === "/health") return health(parameters, service);
+  if (route === "/metrics")
+    return { status: 200, contentType: "text/plain; version=0.0.4; charset=utf-8", body: await service.metricsPage() };
+  if (route === "/version") {
+    // etcd's clients decide by these versions which calls they may use.
+    const release = { etcdserver: ETCD_VERSION, etcdcluster: ETCD_CLUSTER_VERSION, storage: ETCD_CLUSTER_VERSION };
+    return { status: 200, contentType: JSON_TYPE, body: JSON.stringify({ ...release, quorate: VERSION }) };
+  }
+  const probe = /^\/(livez|readyz)(?:\/([a-z_]+))?$/.exec(route);
+  if (probe === null) return { status: 404, contentType: TEXT, body: "404 page not found\n" };
+  return probeAnswer(probe[1] === "readyz", probe[2], parameters, service);
+}
+
+async function health(parameters: URLSearchParams, service: Service): Promise<HttpAnswer> {
+  const serializable = parameters.get("serializable") === "true";
+  const excluded = new Set(parameters.getAll("exclude"));
+  const alarm = alarmsOf(service).find((name) => !excluded.has(name));
+  let reason = alarm === undefined ? "" : `ALARM ${alarm}`;
+  if (reason === "") {
+    const isLed = serializable || service.leader().member !== undefined;
+    try {
+      await read(service, serializable, isLed ? undefined : LEADER_MS);
+    } catch (error) {
+      reason = isLed ? `RANGE ERROR:${messageOf(error)}` : "RAFT NO LEADER";
+    }
+  }
+  if (reason !== "")
+    return { status: 503, contentType: TEXT, body: `${JSON.stringify({ health: "false", reason })}\n` };
+  return { status: 200, contentType: JSON_TYPE, body: JSON.stringify({ health: "true", reason }) };
+}
+
+async function probeAnswer(
+  ready: boolean,
+  only: string | undefined,
+  parameters: URLSearchParams,
+  service: Service,
+): Promise<HttpAnswer> {
+  const all = new Map([["serializable_read", () => read(service, true)]]);
+  if (ready) {
+    all.set("data_corruption", async () => {
+      if (alarmsOf(service).includes("CORRUPT")) throw new Error("alarm activated: CORRUPT");
+      if (service.hasStateHashMismatch) throw new Error("the state hash differs from that of a quorum");
+    });
+    all.set("linearizable_read", () => read(service, false));
+    all.set("non_learner", async () => {
+      if (service.isLearner) throw new Error("not supported for learner");
+    });
+  }
+  if (only !== undefined && !all.has(only)) return { status: 404, contentType: TEXT, body: "404 page not found\n" };
+  const excluded = new Set(parameters.getAll("exclude"));
+  let failed = false;
+  let lines = "";
+  for (const [name, probe] of all) {
+    if ((only !== undefined && name !== only) || excluded.has(name)) continue;
+    try {
+      await probe();
+      lines += `[+]${name} ok\n`;
+    } catch (error) {
+      failed = true;
+      lines += `[-]${name} failed: ${messageOf(error)}\n`;
+    }
+  }
+  if (failed) return { status: 503, contentType: TEXT, body: `${lines}\n` };
+  return { status: 200, contentType: TEXT, body: parameters.has("verbose") ? `${lines}ok\n` : "ok\n" };
+}

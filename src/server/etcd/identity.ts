@@ -1,0 +1,47 @@
+import { StoreError } from "../../base/errors.ts";
+import { timeoutOf } from "../../protocol/etcd/framing.ts";
+import { KEEP_ALIVE } from "../../protocol/etcd/messages.ts";
+import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
+import type { HttpExchange, HttpRequest } from "../../transport/http-exchange.ts";
+import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
+import type { Service } from "../service.ts";
+import type { Caller, GrpcHandler } from "./handlers.ts";
+
+/** Reads the headers of a call. The gateway's clients write `grpc-metadata-` before the names. Throws if the call is rejected. */
+export function callerOf(
+  { request, account }: HttpExchange,
+  service: Service,
+  { method }: GrpcHandler,
+  isGateway: boolean,
+): Caller {
+  const { headers } = request;
+  const named = (name: string): string | undefined => headers[isGateway ? `grpc-metadata-${name}` : name];
+  const caller: Caller = {
+    timeoutMs: timeoutOf(headers["grpc-timeout"]),
+    requireLeader: named("hasleader") === "true",
+    isGateway,
+    apiVersion: named("client-api-version") ?? "unknown",
+    userAgent: headers["user-agent"] ?? "",
+    identity: identityOf(named("token") ?? headers.authorization, request),
+    remote: request.remote,
+    account,
+    isKeepAlive: method.path === KEEP_ALIVE.path,
+  };
+  if (account.isUnauthenticated && service.isAuthenticated(caller.identity)) account.authenticate();
+  admitRequest(service, caller, 0);
+  if (caller.requireLeader && service.isWithoutLeader) throw new StoreError("NO_LEADER");
+  return caller;
+}
+
+/** Throws if the member takes no request of `length` bytes from this caller now. */
+export function admitRequest(service: Service, { identity, account, isKeepAlive }: Caller, length: number): void {
+  if (length > UNAUTHENTICATED_REQUEST_BYTES && !service.isAuthenticated(identity)) throw unauthenticated(identity);
+  if (isKeepAlive && length <= KEEP_ALIVE_BYTES && !account.isUnauthenticated) return;
+  if (!account.hasRoom(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
+}
+
+/** `token` is the header with the token, alone or after `Bearer`. The certificate counts only if there is no token. */
+function identityOf(token: string | undefined, { certificateName: name }: HttpRequest): Identity {
+  if (token !== undefined) return { token: token.replace(/^Bearer /, ""), isForOneCall: true };
+  return name === undefined ? NOBODY : { name };
+}

@@ -1,0 +1,47 @@
+/** Serves etcd's own clients: gRPC, JSON under `/v3/`, and the pages of http.ts. */
+
+import type { Clock } from "../../platform/clock.ts";
+import type { HttpExchange } from "../../transport/http-exchange.ts";
+import type { Service } from "../service.ts";
+import { Gateway } from "./gateway.ts";
+import { GrpcListener } from "./grpc-server.ts";
+import { HealthPages } from "./http.ts";
+import { Meter } from "./metrics-interceptor.ts";
+import { streamHandlers } from "./streams.ts";
+import { callHandlers } from "./unary.ts";
+import { watchHandler } from "./watch.ts";
+
+export interface EtcdListenerOptions {
+  readonly clock: Clock;
+  /** The most bytes of one message from a client. */
+  readonly maxMessageBytes: number;
+  /** With false, only the pages of http.ts are served. Default true. */
+  readonly etcdApi?: boolean | undefined;
+}
+
+export class EtcdListener {
+  readonly meter: Meter;
+  readonly #pages: HealthPages;
+  readonly #isApiOn: boolean;
+  readonly #grpc: GrpcListener;
+  readonly #gateway: Gateway;
+
+  constructor(service: Service, { clock, maxMessageBytes, etcdApi = true }: EtcdListenerOptions) {
+    const meter = new Meter(clock);
+    this.meter = meter;
+    this.#pages = new HealthPages(service, meter);
+    this.#isApiOn = etcdApi;
+    const all = [...callHandlers(service), ...streamHandlers(service), watchHandler(service)];
+    const handlers = all.map((handler) => meter.measured(handler));
+    this.#grpc = new GrpcListener({ service, handlers, meter, maxMessageBytes });
+    this.#gateway = new Gateway({ service, handlers, maxMessageBytes });
+  }
+
+  serve(exchange: HttpExchange): void {
+    const { headers, path } = exchange.request;
+    if (!this.#isApiOn) this.#pages.serve(exchange);
+    else if (headers["content-type"]?.startsWith("application/grpc") === true) this.#grpc.serve(exchange);
+    else if (Gateway.isFor(path)) this.#gateway.serve(exchange);
+    else this.#pages.serve(exchange);
+  }
+}

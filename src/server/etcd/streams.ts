@@ -1,0 +1,195 @@
+/** etcd's streams except watches. */
+
+import { sha256 } from "@noble/hashes/sha2.js";
+import { onceAborted } from "../../base/abort.ts";
+import { StoreError } from "../../base/errors.ts";
+import type { ServedWatch } from "../../protocol/channel.ts";
+import {
+  HEALTH_WATCH,
+  KEEP_ALIVE,
+  OBSERVE,
+  RANGE_STREAM,
+  type RangePart,
+  SNAPSHOT,
+  type SnapshotBlob,
+} from "../../protocol/etcd/messages.ts";
+import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
+import { ETCD_CLUSTER_VERSION } from "../../protocol/etcd/version.ts";
+import { THE_MEMBER } from "../../protocol/identity.ts";
+import type { LeaseKeepAliveRequest, RangeRequest, SnapshotRequest } from "../../protocol/requests.ts";
+import type { RangeResult, Response, ResultOf, SnapshotPartResult } from "../../protocol/responses.ts";
+import { SNAPSHOT_PAGE_BYTES } from "../../storage/snapshot-file.ts";
+import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
+import { pagesOf } from "../../transport/pagination.ts";
+import { WatchFlow } from "../../transport/watch-flow.ts";
+import type { Service } from "../service.ts";
+import { type Caller, type GrpcHandler, type Streaming, streamed } from "./handlers.ts";
+import { healthOf } from "./unary.ts";
+
+/** The most unanswered renewals on one stream. */
+const RENEWALS_MAX = 16_384;
+
+/**
+ * Calls `ended` when the member has had no leader for long, or stops. For this, it opens a watch stream without
+ * watchers, which ends in these cases.
+ */
+function untilLeaderless(service: Service, ended: (error: StoreError) => void): ServedWatch {
+  return service.watch({ writable: true, send() {}, ended }, { requireLeader: true }, THE_MEMBER);
+}
+
+function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response> {
+  return {
+    method: KEEP_ALIVE,
+    open(call) {
+      let last: Promise<unknown> = Promise.resolve();
+      let underWay = 0;
+      const end = (error?: unknown): void => {
+        leader?.close();
+        call.end(error);
+      };
+      // This takes a watch stream. The stream of an unauthenticated caller ends with its first request anyway.
+      const leader =
+        call.requireLeader && service.isAuthenticated(call.identity) ? untilLeaderless(service, end) : undefined;
+      return {
+        receive(request) {
+          underWay += 1;
+          if (underWay > RENEWALS_MAX) {
+            end(new StoreError("TOO_MANY_REQUESTS"));
+            return;
+          }
+          const renewing = service.handle(request, { timeoutMs: call.timeoutMs }, call.identity);
+          const release = (): void => call.account.hold(-REQUEST_OVERHEAD);
+          call.account.hold(REQUEST_OVERHEAD);
+          renewing.then(release, release);
+          // Answers have the order of the requests. The first error ends the stream.
+          last = Promise.all([last, renewing]).then(([, response]) => {
+            underWay -= 1;
+            call.send(response);
+          });
+          last.catch(end);
+        },
+        halfClosed: () => void last.then(() => end()).catch(() => {}),
+        writable() {},
+        cancelled: () => leader?.close(),
+      };
+    },
+  };
+}
+
+async function* rangeParts(
+  service: Service,
+  request: RangeRequest,
+  { timeoutMs, identity }: Caller,
+  signal: AbortSignal,
+): AsyncGenerator<RangePart, void, undefined> {
+  const { sortOrder, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
+  const isByKey = (request.sortTarget ?? "key") === "key";
+  if (sortOrder === "descend" || (sortOrder === "ascend" && !isByKey)) {
+    throw new GrpcError(GRPC.UNIMPLEMENTED, "RangeStream does not support custom sort orders");
+  }
+  if (minModRevision ?? maxModRevision ?? minCreateRevision ?? maxCreateRevision) {
+    throw new GrpcError(GRPC.UNIMPLEMENTED, "RangeStream does not support revision filters");
+  }
+  const read = async (part: RangeRequest): Promise<Response<RangeResult>> =>
+    (await service.handle(part, { timeoutMs, signal }, identity)) as Response<RangeResult>;
+  if (!isByKey) {
+    // The next part would begin after the last key, which is not the highest one in this order. So there is only one
+    // part. (In this case, etcd repeats some keys and leaves out others.)
+    const { header, result } = await read(request);
+    const { kvs, more, count } = result;
+    yield { header, kvs, more, count };
+    return;
+  }
+  const { header, result } = await read({ ...request, countOnly: true });
+  const { count } = result;
+  if (request.countOnly === true) {
+    yield { header, kvs: [], more: false, count };
+    return;
+  }
+  const { limit = 0, revision = 0 } = request;
+  const all = limit > 0 ? Math.min(limit, count) : count;
+  let left = all;
+  // All parts are read at one revision. This member has applied it, so the reads are serializable.
+  const parts = { ...request, revision: revision > 0 ? revision : header.revision, serializable: true };
+  for await (const { result } of pagesOf(parts, read)) {
+    const { kvs } = result;
+    left -= kvs.length;
+    yield left > 0 ? { header: undefined, kvs, more: false, count: 0 } : { header, kvs, more: count > all, count };
+  }
+}
+
+const BLOB_BYTES = 32 << 10;
+
+async function* snapshotBlobs(
+  service: Service,
+  { timeoutMs, identity }: Caller,
+  signal: AbortSignal,
+): AsyncGenerator<SnapshotBlob, void, undefined> {
+  const version = ETCD_CLUSTER_VERSION;
+  const ask = async (request: SnapshotRequest): Promise<SnapshotPartResult> =>
+    ((await service.handle(request, { timeoutMs, signal }, identity)) as Response<ResultOf<SnapshotRequest>>).result;
+  const digest = sha256.create();
+  let sent = 0;
+  let part = await ask({ kind: "snapshot" });
+  const { session } = part;
+  try {
+    for (let number = 1; !part.isLast; number++) {
+      const { bytes, aboutBytes } = part;
+      digest.update(bytes);
+      for (let at = 0; at < bytes.length; at += BLOB_BYTES) {
+        const blob = bytes.subarray(at, at + BLOB_BYTES);
+        sent += blob.length;
+        yield { remainingBytes: Math.max(1, aboutBytes - sent), blob, version };
+      }
+      part = await ask({ kind: "snapshot", session, part: number });
+    }
+  } finally {
+    if (!part.isLast)
+      service.handle({ kind: "snapshot", session, close: true }, { timeoutMs }, identity).catch(() => {});
+  }
+  const padding = new Uint8Array((SNAPSHOT_PAGE_BYTES - (sent % SNAPSHOT_PAGE_BYTES)) % SNAPSHOT_PAGE_BYTES);
+  digest.update(padding);
+  if (padding.length > 0) yield { remainingBytes: 1, blob: padding, version };
+  yield { remainingBytes: 0, blob: digest.digest(), version };
+}
+
+function observe(service: Service): Streaming<{ readonly name: Uint8Array }, unknown> {
+  return {
+    method: OBSERVE,
+    open(call) {
+      const flow = new WatchFlow(
+        {
+          account: call.account,
+          open: (outlet) => service.watch(outlet, { requireLeader: call.requireLeader }, call.identity),
+          deliver({ header, events: [event] }) {
+            if (event !== undefined) call.send({ header, kv: event.kv });
+            return 0;
+          },
+          hasRoom: () => call.writable,
+          ended: (error) => call.end(error),
+        },
+        { windowBytes: 1 },
+      );
+      return {
+        receive: ({ name }) => flow.request({ kind: "observe", name }),
+        halfClosed() {},
+        writable: () => flow.resume(),
+        cancelled: () => flow.close(),
+      };
+    },
+  };
+}
+
+export function streamHandlers(service: Service): readonly GrpcHandler[] {
+  return [
+    keepAlive(service),
+    observe(service),
+    streamed(RANGE_STREAM, (request, caller, signal) => rangeParts(service, request, caller, signal)),
+    streamed(SNAPSHOT, (_, caller, signal) => snapshotBlobs(service, caller, signal)),
+    streamed(HEALTH_WATCH, async function* ({ service: name }, _, signal) {
+      yield { status: healthOf(service, name) };
+      // Stay open until the caller leaves or the member stops.
+      await new Promise<void>((resolve) => onceAborted(signal, resolve));
+    }),
+  ];
+}

@@ -1,0 +1,92 @@
+/** etcd's watch streams. */
+import { StoreError } from "../../base/errors.ts";
+import { revision } from "../../base/ids.ts";
+import { type EtcdWatchRequest, WATCH } from "../../protocol/etcd/messages.ts";
+import type { WatchResponse } from "../../protocol/watch.ts";
+import { WatchFlow } from "../../transport/watch-flow.ts";
+import type { Service } from "../service.ts";
+import type { Caller, Streaming } from "./handlers.ts";
+
+/**
+ * After a lost connection, some clients resume from the revision in the last header. Old events come in batches, so the
+ * header must have the revision of the last event, or the client would miss later ones.
+ */
+function stamped(response: WatchResponse): WatchResponse {
+  const { header, events } = response;
+  const last = events.at(-1)?.kv.modRevision ?? header.revision;
+  return last < header.revision ? { ...response, header: { ...header, revision: revision(last) } } : response;
+}
+
+/**
+ * `watch_once()` and the locks of Python's etcd3 raise an error if a response has no event. That client never resumes a
+ * watch by itself, so it does not need progress notifications.
+ */
+function acceptsEmptyResponses({ userAgent }: Caller): boolean {
+  return !userAgent.includes("grpc-python");
+}
+
+export function watchHandler(service: Service): Streaming<EtcdWatchRequest, WatchResponse> {
+  return {
+    method: WATCH,
+    open(call) {
+      /** Watchers that were requested and have not ended. */
+      let left = 0;
+      /** Watchers that a compaction has ended. If the client cancels one, a second `canceled` comes for it. */
+      const compacted = new Set<number>();
+      let isHalfClosed = false;
+      // A half-closed stream gets no more watchers. Some clients of the HTTP gateway ignore `canceled`, and wait for
+      // the end of the stream.
+      const endIfIdle = (): void => {
+        if (!call.isGateway || !isHalfClosed || left > 0) return;
+        flow.close();
+        call.end();
+      };
+      const flow: WatchFlow = new WatchFlow(
+        {
+          account: call.account,
+          open: (outlet) => {
+            const options = {
+              requireLeader: call.requireLeader,
+              asEtcd: true,
+              unrequestedProgress: acceptsEmptyResponses(call),
+            };
+            return service.watch(outlet, options, call.identity);
+          },
+          deliver(response) {
+            call.send(stamped(response));
+            if (response.canceled && !compacted.delete(response.watchId)) {
+              if (response.compactRevision > 0) compacted.add(response.watchId);
+              left -= 1;
+              endIfIdle();
+            }
+            return 0;
+          },
+          hasRoom: () => call.writable,
+          ended: (error) => call.end(error),
+        },
+        { windowBytes: 1 },
+      );
+      return {
+        receive(request) {
+          if (request.kind === "ignored") return;
+          if (request.kind === "create") {
+            left += 1;
+            // The decoder turns all larger ids into this number, so several watchers would get the same id.
+            if (Math.abs(request.watchId ?? 0) === Number.MAX_SAFE_INTEGER) {
+              flow.close();
+              call.end(new StoreError("INVALID_REQUEST", { message: "quorate: a watch id must be below 2^53 - 1" }));
+              return;
+            }
+          }
+          flow.request(request);
+        },
+        halfClosed() {
+          isHalfClosed = true;
+          endIfIdle();
+        },
+        writable: () => flow.resume(),
+        cancelled: () => flow.close(),
+      };
+    },
+  };
+}

@@ -1,0 +1,165 @@
+/**
+ * The member's web page, at `/ui/`. Any other page in the same browser can send requests here too. So this file decides
+ * which origins and hosts may use the page, and what its requests may do. All requests of the page go to paths below
+ * `/ui/`, so a proxy can forward only these paths.
+ */
+import { decodeUtf8 } from "../../base/bytes.ts";
+import { StoreError } from "../../base/errors.ts";
+import { VERSION } from "../../base/version.ts";
+import type { PageFile } from "../../platform/world.ts";
+import type { Identity } from "../../protocol/identity.ts";
+import { PAGE_MODES, type PageMode, ruleOf } from "../../protocol/request-table.ts";
+import type { Request } from "../../protocol/requests.ts";
+import { isLoopback, parseAddress } from "../../transport/address.ts";
+import { type HttpExchange, sendAnswer, textAnswer } from "../../transport/http-exchange.ts";
+import type { BrowserRequest } from "../../transport/network.ts";
+import type { Service } from "../service.ts";
+
+export interface PageOptions {
+  /** Default: "edit" if the member listens on a loopback address, else "read". */
+  readonly ui?: PageMode | undefined;
+  readonly loadPage?: (() => Promise<PageFile | undefined>) | undefined;
+  readonly listenClientUrl?: string | undefined;
+  readonly advertiseClientUrl?: string | undefined;
+  readonly allowedOrigins?: readonly string[] | undefined;
+  /** The page shows a real etcd, which tells less than quorate. */
+  readonly isEtcd?: boolean | undefined;
+  /** Who has logged in before the page was opened. */
+  readonly user?: string | undefined;
+}
+
+/**
+ * A proxy may check the decoded path, but forward the encoded one. So decode the path here too, and look for `ui`
+ * anywhere in it.
+ */
+function isOfPage(path: string): boolean {
+  // This quick test is for the calls of etcd's clients, which come here too.
+  if (!/ui|%/i.test(path)) return false;
+  const [route = ""] = path.split("?", 1);
+  try {
+    return /(^|[\\/])ui([\\/]|$)/i.test(decodeURIComponent(route));
+  } catch {
+    return true;
+  }
+}
+
+/** The part of a member that the page's door uses. */
+export type PageHost = Pick<Service, "members" | "userName" | "log">;
+
+export class PageDoor {
+  readonly #service: PageHost;
+  readonly #o: PageOptions;
+  readonly #mode: PageMode;
+  #file: Promise<PageFile | undefined> | undefined;
+
+  constructor(service: PageHost, options: PageOptions) {
+    this.#service = service;
+    this.#o = options;
+    const { listenClientUrl } = options;
+    const isOpen = listenClientUrl !== undefined && !isLoopback(parseAddress(listenClientUrl).host);
+    this.#mode = options.ui ?? (isOpen ? "read" : "edit");
+  }
+
+  /**
+   * The origin must equal the address to which the browser has sent the request. This refuses the pages of strangers.
+   * But a stranger can point a host name of his own at this member (DNS rebinding). So the host name must also be known
+   * here.
+   */
+  readonly judge = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
+    if (!isOfPage(path)) return undefined;
+    if (this.#mode === "off") return "this member serves no page";
+    const { allowedOrigins = [] } = this.#o;
+    if (origin !== undefined && allowedOrigins.includes(origin)) return true;
+    if (origin !== undefined && origin !== `${secure ? "https" : "http"}://${host}`)
+      return "this origin is not allowed";
+    return this.isOurHost(host) || "this host name is not allowed: list its origin in the member's allowed origins";
+  };
+
+  /** Whether a `Host` header names this member. After DNS rebinding, the header has the name of the stranger's page. */
+  readonly isOurHost = (host: string): boolean => {
+    const name = host.replace(/:\d*$/, "").toLowerCase();
+    // Nobody can point these names elsewhere by DNS. Browsers read a name that ends in a number as an IPv4 address.
+    if (/^(\d+(\.\d+){3}|\[.*\]|localhost)$/.test(name)) return true;
+    const { advertiseClientUrl, listenClientUrl, allowedOrigins = [] } = this.#o;
+    const urls = this.#service.members().flatMap(({ clientUrls }) => clientUrls);
+    return [...urls, advertiseClientUrl, listenClientUrl, ...allowedOrigins].some((url) => url && hostOf(url) === name);
+  };
+
+  /** Returns false if the request is not for the page. */
+  serve(exchange: HttpExchange): boolean {
+    const { path, method } = exchange.request;
+    if (!isOfPage(path)) return false;
+    const [route = ""] = path.split("?", 1);
+    if (method !== "GET" && method !== "HEAD") {
+      sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
+    } else if (route.endsWith("/ui")) {
+      // Relative, because a proxy may have removed the beginning of the path.
+      sendAnswer(exchange, textAnswer(308, ""), { location: "ui/" });
+    } else if (!route.endsWith("/ui/")) {
+      sendAnswer(exchange, textAnswer(404, "not found\n"));
+    } else {
+      this.#file ??= this.#o.loadPage?.() ?? Promise.resolve(undefined);
+      void this.#file.then((file) => sendPage(exchange, file, this.#mode, this.#o));
+    }
+    return true;
+  }
+
+  /** Returns the check for requests from the page. `undefined` if the connection does not come from the page. */
+  guard(connection: { readonly path?: string | undefined; readonly remote: string }): PageGuard | undefined {
+    if (connection.path === undefined || !isOfPage(connection.path)) return undefined;
+    return (request, identity, isAuthenticated = true) => {
+      const need = request === "watch" ? "read" : ruleOf(request, "page");
+      if (need === "never" || PAGE_MODES.indexOf(need) > PAGE_MODES.indexOf(this.#mode)) {
+        const message = `quorate: the page may not do this here: the member's option "ui" is "${this.#mode}"`;
+        throw new StoreError("PERMISSION_DENIED", { message });
+      }
+      // An unauthenticated caller changes nothing, and must not fill the log.
+      if (request === "watch" || need !== "edit" || !isAuthenticated) return;
+      const { kind } = request;
+      const user = this.#service.userName(identity);
+      this.#service.log.info({ remote: connection.remote, user, kind, keys: keysOf(request) }, "a change by the page");
+    };
+  }
+}
+
+/** Throws `PERMISSION_DENIED`. */
+export type PageGuard = (request: Request | "watch", identity: Identity, isAuthenticated?: boolean) => void;
+
+function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: PageMode, options: PageOptions): void {
+  if (file === undefined) {
+    sendAnswer(exchange, textAnswer(404, "this build of quorate has no page\n"));
+    return;
+  }
+  // Browsers take gzip, and `curl` without `--compressed` does not.
+  const isCompressed = /\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))/i.test(exchange.request.headers["accept-encoding"] ?? "");
+  const html = isCompressed ? file.gzip : file.html;
+  exchange.respond(200, {
+    "content-type": "text/html; charset=utf-8",
+    ...(isCompressed ? { "content-encoding": "gzip" } : {}),
+    vary: "accept-encoding",
+    "quorate-ui": mode,
+    "quorate-version": VERSION,
+    ...(options.isEtcd === true ? { "quorate-store": "etcd" } : {}),
+    ...(options.user === undefined ? {} : { "quorate-user": encodeURIComponent(options.user) }),
+    "content-length": String(html.length),
+    "content-security-policy": `default-src 'none'; ${file.policy}; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'`,
+    "cache-control": "no-cache",
+    "cross-origin-opener-policy": "same-origin",
+    "cross-origin-resource-policy": "same-origin",
+    "referrer-policy": "no-referrer",
+    "x-content-type-options": "nosniff",
+    "x-frame-options": "DENY",
+  });
+  if (exchange.request.method !== "HEAD") exchange.write(html);
+  exchange.end();
+}
+
+function hostOf(url: string): string | undefined {
+  return URL.canParse(url) ? new URL(url).hostname : undefined;
+}
+
+/** Returns only a few keys, because a transaction may have many. */
+function keysOf(request: Request): readonly string[] {
+  if (request.kind === "txn") return [...request.success, ...request.failure].flatMap(keysOf).slice(0, 8);
+  return "key" in request ? [decodeUtf8(request.key)] : [];
+}

@@ -1,0 +1,114 @@
+/**
+ * Acts when this member's state hash differs from that of a quorum (docs/internals/decisions/0036). The member alerts, is no
+ * longer ready, and gives up leadership. It stops only if the hash of its keys (`hashKv`) differs too.
+ */
+import { formatId, type MemberId } from "../../base/ids.ts";
+import { agreeingQuorum } from "../../health/checks.ts";
+import type { MemberVitals } from "../../health/stats.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
+import type { HashKvResult } from "../../protocol/responses.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { Machine } from "../../state-machine/state-machine.ts";
+
+/** The longest time for `hashKv`, which reads all keys. */
+const HASH_KV_MS = 60_000;
+/** After each `hashKv` that proves nothing, twice as many rounds are skipped, up to this many. */
+const SKIPPED_MAX = 32;
+/** A leader accepts no writes during a transfer. So it tries only once in this many election timeouts. */
+const TRANSFER_TIMEOUTS = 3;
+
+export interface ConsistencyOptions {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly replica: Replica;
+  readonly electionTimeoutMs: number;
+  /** The hash of this member's keys. */
+  readonly hashKv: (revision: number, deadline: number) => Promise<HashKvResult>;
+}
+
+interface Mismatch {
+  /** The state whose hash differs. A snapshot replaces it, and so ends the mismatch. */
+  readonly machine: Machine;
+  /** The voters that agree with each other. */
+  quorum: readonly MemberId[];
+  /** Rounds until the next `hashKv`. */
+  skipping: number;
+  skipNext: number;
+}
+
+export class ConsistencyCheck {
+  readonly #o: ConsistencyOptions;
+  #mismatch: Mismatch | undefined;
+  #transfers: Timer | undefined;
+
+  constructor(options: ConsistencyOptions) {
+    this.#o = options;
+  }
+
+  get hasMismatch(): boolean {
+    return this.#mismatch?.machine === this.#o.replica.machine;
+  }
+
+  stop(): void {
+    this.#transfers?.cancel();
+  }
+
+  /** `members` are the newest figures of all members. This member's figures are those of `machine`. */
+  async round(members: readonly MemberVitals[], machine: Machine): Promise<void> {
+    const { replica } = this.#o;
+    if (machine !== replica.machine) return;
+    const found = agreeingQuorum(replica.id, members, replica.conf.voters);
+    // Without a quorum that can be compared, nothing new is known.
+    if (found === undefined) return;
+    if (found.isSame) {
+      this.#mismatch = undefined;
+      return;
+    }
+    const mismatch = this.#note(machine, found.voters);
+    if (mismatch.skipping-- > 0) return;
+    mismatch.skipping = mismatch.skipNext;
+    mismatch.skipNext = Math.min(SKIPPED_MAX, 2 * mismatch.skipNext + 1);
+    const compared = members.filter(({ member }) => member.id === replica.id || found.voters.includes(member.id));
+    const revision = Math.min(...compared.map(({ now }) => now!.revision));
+    const keysDiffer = await this.#keysDiffer(found.voters, revision);
+    if (keysDiffer && this.hasMismatch && replica.isRunning) await replica.outvoted();
+  }
+
+  #note(machine: Machine, quorum: readonly MemberId[]): Mismatch {
+    const { clock, log, electionTimeoutMs } = this.#o;
+    if (this.#mismatch?.machine !== machine) {
+      this.#mismatch = { machine, quorum, skipping: 0, skipNext: 0 };
+      log.error(
+        { quorum: quorum.map(formatId) },
+        "the state hash of this member differs from that of a quorum: replace the member (docs/operations/troubleshooting.md#state-hash-mismatch)",
+      );
+    }
+    this.#mismatch.quorum = quorum;
+    this.#transfers ??= clock.every(TRANSFER_TIMEOUTS * electionTimeoutMs, () => this.#giveUpLeadership());
+    this.#giveUpLeadership();
+    return this.#mismatch;
+  }
+
+  /** A leader would send its state to other members, as a snapshot. */
+  #giveUpLeadership(): void {
+    if (this.hasMismatch) void this.#o.replica.handOver(this.#mismatch!.quorum);
+  }
+
+  /** True only if a quorum of voters has one hash of its keys, and this member has another one. */
+  async #keysDiffer(voters: readonly MemberId[], revision: number): Promise<boolean> {
+    const { clock, replica, hashKv } = this.#o;
+    const deadline = clock.now() + HASH_KV_MS;
+    const asked = voters.map((id) => replica.ask(id, { kind: "hashKv", revision }, deadline));
+    // A member may be down, have compacted the revision, or run a release without this call. That proves nothing.
+    const [own, ...others] = await Promise.all(
+      [hashKv(revision, deadline), ...asked].map((hash) => hash.catch(() => undefined)),
+    );
+    if (own === undefined) return false;
+    // The hash depends on the compact revision too.
+    const hashes = others.flatMap((other) => (other?.compactRevision === own.compactRevision ? [other.hash] : []));
+    const hasQuorum = (hash: number): boolean =>
+      2 * hashes.filter((each) => each === hash).length > replica.conf.voters.length;
+    return hashes.some((hash) => hash !== own.hash && hasQuorum(hash));
+  }
+}

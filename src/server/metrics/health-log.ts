@@ -1,0 +1,71 @@
+/**
+ * Logs each problem of the cluster (a finding, health/findings.ts) when it begins, and again when it ends. The leader
+ * does so for the whole cluster. While there is no leader, each member does. Each round also compares the state
+ * hashes (consistency.ts).
+ */
+
+import { type Finding, findings } from "../../health/checks.ts";
+import { type MemberVitals, named } from "../../health/stats.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
+import type { VitalsResult } from "../../protocol/responses.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { ConsistencyCheck } from "./consistency.ts";
+
+const ROUND_MS = 60_000;
+
+export interface HealthLogOptions {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly replica: Replica;
+  /** Asks all members. */
+  readonly vitals: () => Promise<VitalsResult>;
+  readonly consistency: ConsistencyCheck;
+  readonly isLeaderless: () => boolean;
+}
+
+export class HealthLog {
+  readonly #o: HealthLogOptions;
+  #timer: Timer | undefined;
+  /** The findings that the log has, by id and text. */
+  #known: ReadonlyMap<string, Finding> = new Map();
+
+  constructor(options: HealthLogOptions) {
+    this.#o = options;
+  }
+
+  start(): void {
+    const { clock, log } = this.#o;
+    this.#timer = clock.every(ROUND_MS, () => {
+      this.#round().catch((error) => log.warn({ error: String(error) }, "could not look for trouble in the cluster"));
+    });
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  async #round(): Promise<void> {
+    const { replica, vitals, consistency } = this.#o;
+    const { machine } = replica;
+    const members = named(await vitals());
+    if (!replica.isRunning) return;
+    this.#report(members);
+    await consistency.round(members, machine);
+  }
+
+  #report(members: readonly MemberVitals[]): void {
+    const { log, replica, isLeaderless } = this.#o;
+    if (replica.soft.role !== "leader" && !isLeaderless()) {
+      this.#known = new Map();
+      return;
+    }
+    const found = findings(members);
+    const now = new Map(found.map((finding) => [`${finding.id} ${finding.text}`, finding]));
+    for (const [key, { id, text, action, command, on }] of now) {
+      if (!this.#known.has(key)) log.warn({ finding: id, action, command, on }, text);
+    }
+    for (const [key, { id, text }] of this.#known) if (!now.has(key)) log.info({ finding: id }, `no longer: ${text}`);
+    this.#known = now;
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * What takes a member how long. All other figures are rows in registry.ts.
+ */
+import { Histogram } from "../../base/histogram.ts";
+import type { Figures } from "../../health/stats.ts";
+import type { Timings } from "../../replica/observer.ts";
+import { RecentHistogram } from "./windowed-histogram.ts";
+
+/**
+ * Measures how long a member's work takes. `NodeMetrics` adds the figures of the process, and the page for Prometheus.
+ */
+export class MetricsSink implements Timings {
+  readonly #write = new RecentHistogram(
+    "quorate_write_duration_seconds",
+    "time of a write, from its arrival until it is applied; of every fourth write",
+    0.001,
+    14,
+  );
+  readonly #fsync = new RecentHistogram(
+    "etcd_disk_wal_fsync_duration_seconds",
+    "time of one synchronous log write",
+    0.001,
+    14,
+  );
+  readonly #flush = new Histogram("etcd_disk_backend_commit_duration_seconds", "time of one state flush", 0.001, 14);
+  readonly #roundTrip = new Histogram(
+    "etcd_network_peer_round_trip_time_seconds",
+    "round trip to a peer",
+    0.0001,
+    16,
+    "To",
+  );
+  readonly #range = new Histogram(
+    "etcd_server_range_duration_seconds",
+    "time to read a range of keys, without the wait until it is linearizable",
+    0.0001,
+    20,
+    "success",
+  );
+  readonly histograms: readonly Histogram[] = [this.#write, this.#fsync, this.#flush, this.#roundTrip, this.#range];
+
+  readonly write: Timings["write"] = this.#write.observe;
+  readonly walFsync: Timings["walFsync"] = this.#fsync.observe;
+  readonly stateFlush: Timings["stateFlush"] = this.#flush.observe;
+  readonly peerRoundTrip = (peer: bigint, seconds: number): void => this.#roundTrip.observe(seconds, peer.toString(16));
+
+  /** The time to read several keys, without the wait for a linearizable read. */
+  range(seconds: number, isRead: boolean): void {
+    this.#range.observe(seconds, String(isRead));
+  }
+
+  /** The 99th percentiles since the last call, in seconds. */
+  lately(): Lately {
+    return { write: this.#write.lately(0.99), fsync: this.#fsync.lately(0.99) };
+  }
+
+  /**
+   * `NodeMetrics` returns the figures of the process, with the event loop's delays since the last call. Here all are
+   * unknown.
+   */
+  process(): ProcessFigures {
+    return NO_PROCESS;
+  }
+
+  /**
+   * `NodeMetrics` returns the page for Prometheus, with the text that `_figures` returns at that moment. Here it is
+   * empty.
+   */
+  async render(_figures: () => string): Promise<string> {
+    return "";
+  }
+}
+
+/** 99th percentiles in seconds. */
+export interface Lately {
+  readonly write: number;
+  readonly fsync: number;
+}
+
+/** 0 means unknown. */
+export interface ProcessFigures
+  extends Pick<Figures, "cpuMs" | "memoryBytes" | "openFiles" | "filesMax" | "loopDelayP99Us" | "startedAt">,
+    Pick<Figures, "diskFreeBytes" | "diskBytes" | "clientCertificateEndsAt" | "peerCertificateEndsAt"> {
+  readonly loopDelayMaxUs: number;
+}
+
+const NO_PROCESS: ProcessFigures = {
+  ...{ cpuMs: 0, memoryBytes: 0, openFiles: 0, filesMax: 0, loopDelayP99Us: 0, loopDelayMaxUs: 0, startedAt: 0 },
+  ...{ diskFreeBytes: 0, diskBytes: 0, clientCertificateEndsAt: 0, peerCertificateEndsAt: 0 },
+};

@@ -1,0 +1,347 @@
+/**
+ * Everything that a member measures, in one row for each figure: how it is read, and its name and meaning in `/metrics`.
+ * Names are etcd's where etcd has the figure, so that etcd's dashboards work.
+ */
+import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
+import type { Figures, Sample, Trends } from "../../health/stats.ts";
+import type { Clock } from "../../platform/clock.ts";
+import type { Passwords } from "../../platform/passwords.ts";
+import type { ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
+import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
+import type { ReplicaMetrics } from "../../replica/observer.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { MachineMetrics } from "../../state-machine/state-machine.ts";
+import type { PeerTraffic } from "../../transport/peers.ts";
+import type { Logins } from "../auth/authenticator.ts";
+import type { LeaseKeeper } from "../background/lease-expiry.ts";
+import type { QuotaKeeper } from "../background/quota.ts";
+import type { SnapshotSessions } from "../services/snapshot-sessions.ts";
+import type { MemberStatus } from "../services/status.ts";
+import type { Watches } from "../watch/streams.ts";
+import type { Lately, ProcessFigures } from "./histograms.ts";
+
+/** The parts of a member, from which its figures are read. */
+export interface Measured {
+  readonly clock: Clock;
+  readonly replica: Replica;
+  readonly counts: ReplicaMetrics & MachineMetrics;
+  readonly status: MemberStatus;
+  readonly leases: LeaseKeeper;
+  readonly quota: QuotaKeeper;
+  readonly watches: Watches;
+  readonly logins: Logins;
+  readonly passwords: Passwords;
+  readonly snapshots: SnapshotSessions;
+  readonly consistency: { readonly hasMismatch: boolean };
+  /** The next two are from the last sample. */
+  readonly process: ProcessFigures;
+  readonly lately: Lately;
+  /** Whether the member has had no leader for a few election timeouts. */
+  readonly isLeaderless: () => boolean;
+  readonly listeners: ListenerMetrics;
+}
+
+/** A number, or a sample for each set of labels. */
+type Value = number | readonly Labelled[];
+
+export interface Figure<V extends Value = number> {
+  read(member: Measured): V;
+  /** Undefined if only `client.vitals()` has the figure. */
+  readonly metric?: readonly [type: "gauge" | "counter", name: string, help: string];
+  /** What one unit of the figure is in `/metrics`. Default: 1. */
+  readonly unit?: number;
+}
+
+type Read<V> = (member: Measured) => V;
+type Counts = Measured["counts"];
+/** The name of a number in `Measured.counts`. */
+type CountName = { [K in keyof Counts]: Counts[K] extends number ? K : never }[keyof Counts];
+type Table<N extends string> = { readonly [K in N]: Figure };
+
+const own = (read: Read<number>): Figure => ({ read });
+const reader = <V extends Value>(read: Read<V> | CountName): Read<V> =>
+  typeof read === "string" ? ({ counts }) => counts[read] as Value as V : read;
+const gauge = <V extends Value>(name: string, help: string, read: Read<V> | CountName, unit = 1): Figure<V> => ({
+  ...{ read: reader(read), metric: ["gauge", name, help], unit },
+});
+const counter = <V extends Value>(name: string, help: string, read: Read<V> | CountName): Figure<V> => ({
+  ...{ read: reader(read), metric: ["counter", name, help] },
+});
+
+/** Kept for an hour. */
+const SAMPLED: Table<keyof Sample> = {
+  time: gauge(
+    "quorate_clock_seconds",
+    "the time of day on this machine, in seconds since 1970",
+    ({ clock }) => clock.wallNow(),
+    1e-3,
+  ),
+  hasLeader: gauge("etcd_server_has_leader", "1 if a leader is known", ({ replica }) =>
+    Number(replica.soft.leader !== undefined),
+  ),
+  isLeader: gauge("etcd_server_is_leader", "1 if this member leads", ({ replica }) =>
+    Number(replica.soft.role === "leader"),
+  ),
+  leaderChanges: counter(
+    "etcd_server_leader_changes_seen_total",
+    "leader changes seen",
+    ({ status }) => status.leaderChanges,
+  ),
+  revision: gauge(
+    "etcd_debugging_mvcc_current_revision",
+    "current revision",
+    ({ replica }) => replica.machine.revision,
+  ),
+  ranges: counter("etcd_mvcc_range_total", "ranges served", "ranges"),
+  keys: gauge("etcd_debugging_mvcc_keys_total", "live keys", "keys"),
+  leases: gauge("quorate_leases", "leases that exist", "leases"),
+  watchers: gauge("etcd_debugging_mvcc_watcher_total", "watchers", ({ watches }) => watches.watchers),
+  dbSizeBytes: gauge("etcd_mvcc_db_total_size_in_bytes", "size of the state on disk", ({ status }) => status.diskBytes),
+  dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
+  keyBytes: gauge("quorate_keys_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
+  walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
+  proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
+  writeP99Us: own(({ lately }) => lately.write * 1e6),
+  fsyncP99Us: own(({ lately }) => lately.fsync * 1e6),
+  loopDelayP99Us: gauge(
+    "quorate_event_loop_delay_p99_seconds",
+    "event loop delay in the last ten seconds, p99",
+    ({ process }) => process.loopDelayP99Us,
+    1e-6,
+  ),
+  cpuMs: own(({ process }) => process.cpuMs),
+  memoryBytes: own(({ process }) => process.memoryBytes),
+  openFiles: own(({ process }) => process.openFiles),
+  leasesRenewed: counter(
+    "etcd_debugging_lease_renewed_total",
+    "keep-alives that this member answered as the leader",
+    ({ leases }) => leases.renewed,
+  ),
+  leaseRenewalsFailed: counter(
+    "quorate_lease_renewals_failed_total",
+    "keep-alives that did not renew their lease",
+    ({ leases }) => leases.renewalsFailed,
+  ),
+  peersConnected: gauge("quorate_peers_connected", "peers with a connection", "peersConnected"),
+  slowDisk: counter("quorate_slow_disk_writes_total", "log writes longer than an election timeout", "slowDisk"),
+};
+
+/** 52 bits of a hash, so that the number stays exact. */
+const exact = (hash: string): number => Number.parseInt(hash.slice(0, 13), 16);
+
+/** Only the newest value is known. */
+const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
+  term: own(({ replica }) => replica.status().term),
+  lastIndex: own(({ replica }) => replica.status().lastIndex),
+  appliedIndex: gauge(
+    "etcd_server_proposals_applied_total",
+    "last applied index",
+    ({ replica }) => replica.machine.applied.index,
+  ),
+  applyLagMs: gauge(
+    "quorate_apply_lag_seconds",
+    "how long the oldest committed entry has waited to be applied",
+    ({ replica }) => replica.applyLagMs,
+    1e-3,
+  ),
+  stateHash: own(({ replica }) => exact(replica.machine.stateHash)),
+  markedIndex: own(({ replica }) => replica.machine.marked?.index ?? 0),
+  markedHash: own(({ replica }) => exact(replica.machine.marked?.hash ?? "0")),
+  compactRevision: gauge(
+    "etcd_debugging_mvcc_compact_revision",
+    "last compacted revision",
+    ({ replica }) => replica.machine.compactRevision,
+  ),
+  quotaBytes: gauge(
+    "etcd_server_quota_backend_bytes",
+    "quota of the state, 0 if there is none",
+    ({ quota }) => quota.quotaBytes,
+  ),
+  keyQuotaBytes: gauge(
+    "quorate_keys_memory_quota_bytes",
+    "limit of quorate_keys_memory_bytes, 0 if none",
+    ({ quota }) => quota.keyQuotaBytes,
+  ),
+  silentPeers: own(({ counts }) => counts.peers.filter(({ silences }) => silences > 2).length),
+  isLeaderless: own(({ isLeaderless }) => Number(isLeaderless())),
+  isFull: own(({ quota }) => Number(quota.isFull)),
+  filesMax: own(({ process }) => process.filesMax),
+  diskFreeBytes: own(({ process }) => process.diskFreeBytes),
+  diskBytes: own(({ process }) => process.diskBytes),
+  startedAt: own(({ process }) => process.startedAt),
+  clientCertificateEndsAt: own(({ process }) => process.clientCertificateEndsAt),
+  peerCertificateEndsAt: own(({ process }) => process.peerCertificateEndsAt),
+  lastBackupAt: gauge(
+    "quorate_last_backup_timestamp_seconds",
+    "when a client last saved a snapshot of this member, in seconds since 1970; 0 if none did since the start",
+    ({ snapshots }) => snapshots.lastBackupAt,
+    1e-3,
+  ),
+};
+
+/** gRPC's codes by their numbers, as Go names them. */
+const CODES = [
+  ...["OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists"],
+  ...["PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange", "Unimplemented"],
+  ...["Internal", "Unavailable", "DataLoss", "Unauthenticated"],
+];
+
+/** Only in `/metrics`. */
+const OTHERS: readonly Figure<Value>[] = [
+  gauge("etcd_server_is_learner", "1 if this member is a learner", ({ replica }) => Number(replica.isLearner)),
+  gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
+    Number(member.consistency.hasMismatch),
+  ),
+  gauge("etcd_server_proposals_committed_total", "last committed index", "proposalsCommitted"),
+  gauge("quorate_state_unflushed_bytes", "changes of the state that are not flushed yet", "stateUnflushedBytes"),
+  gauge("quorate_log_first_index", "first log entry that followers can get without a snapshot", "firstIndex"),
+  gauge("etcd_debugging_mvcc_watch_stream_total", "watch streams", ({ watches }) => watches.streams),
+  gauge(
+    "etcd_debugging_mvcc_slow_watcher_total",
+    "watchers that have not seen everything yet",
+    ({ watches }) => watches.slowWatchers,
+  ),
+  gauge(
+    "quorate_client_sessions",
+    "clients registered for exactly-once writes",
+    ({ counts }) => counts.clientSessions.clients,
+  ),
+  gauge(
+    "quorate_client_session_operations",
+    "writes not yet acknowledged by their clients",
+    ({ counts }) => counts.clientSessions.operations,
+  ),
+  gauge(
+    "quorate_client_session_result_bytes",
+    "results kept for repeated writes",
+    ({ counts }) => counts.clientSessions.resultBytes,
+  ),
+  gauge("quorate_passwords_waiting", "passwords that wait to be hashed", ({ passwords }) => passwords.waiting),
+  gauge("quorate_peers_known", "peers in the membership", "peersKnown"),
+  gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ replica }) =>
+    replica.machine.alarms.list.map(({ member, alarm }) => [
+      `server_id="${member.toString(16)}",alarm_type="${alarm.toUpperCase()}"`,
+      1,
+    ]),
+  ),
+  gauge("etcd_server_version", "1 for the release of etcd whose protocol is spoken", () => [
+    [`server_version="${ETCD_VERSION}"`, 1],
+  ]),
+  gauge("etcd_cluster_version", "1 for the version of the cluster, as etcd's clients see it", () => [
+    [`cluster_version="${ETCD_CLUSTER_VERSION.replace(/\.\d+$/, "")}"`, 1],
+  ]),
+  gauge("process_open_fds", "open files and sockets", ({ process }) => process.openFiles || []),
+  gauge("process_max_fds", "the most open files and sockets", ({ process }) => process.filesMax || []),
+  gauge(
+    "quorate_event_loop_delay_max_seconds",
+    "event loop delay in the last ten seconds, maximum",
+    ({ process }) => process.loopDelayMaxUs,
+    1e-6,
+  ),
+  gauge("quorate_disk_free_bytes", "space left on the disk of the data directory", ({ process }) =>
+    process.diskBytes === 0 ? [] : process.diskFreeBytes,
+  ),
+  gauge(
+    "quorate_certificate_expiry_timestamp_seconds",
+    "when the certificate shown to clients or peers ends, in seconds since 1970",
+    ({ process }) =>
+      Object.entries({ clients: process.clientCertificateEndsAt, peers: process.peerCertificateEndsAt }).flatMap(
+        ([whom, at]) => (at === 0 ? [] : [[`shown_to="${whom}"`, at / 1_000]]),
+      ),
+  ),
+
+  counter("etcd_server_proposals_failed_total", "proposals that failed", "proposalsFailed"),
+  counter("etcd_mvcc_put_total", "puts applied", "puts"),
+  counter("etcd_mvcc_delete_total", "deletes applied", "deletes"),
+  counter("etcd_mvcc_txn_total", "txns applied", "txns"),
+  counter("etcd_debugging_lease_granted_total", "leases granted", "leasesGranted"),
+  counter("etcd_debugging_lease_revoked_total", "leases that ended, whatever ended them", "leasesRevoked"),
+  counter("etcd_debugging_server_lease_expired_total", "leases that ended by their time", "leasesExpired"),
+  counter(
+    "quorate_client_sessions_registered_total",
+    "registrations of clients applied",
+    ({ counts }) => counts.clientSessions.registrations,
+  ),
+  counter(
+    "quorate_repeated_writes_total",
+    "repeated writes answered without being applied again",
+    ({ counts }) => counts.clientSessions.hits,
+  ),
+  counter(
+    "quorate_watches_refused_total",
+    "watch streams refused because of too many watchers",
+    ({ watches }) => watches.refused,
+  ),
+  counter("quorate_logins_failed_total", "logins refused for their name or password", ({ logins }) => logins.failed),
+  counter("quorate_snapshots_sent_total", "snapshots delivered to followers", "snapshotsSent"),
+  counter("quorate_snapshots_installed_total", "snapshots installed", ({ status }) => status.snapshotsInstalled),
+  counter("grpc_server_started_total", "calls of etcd's clients, by gRPC or as JSON", ({ listeners }) =>
+    listeners.calls.map(({ labels, started }) => [labels, started]),
+  ),
+  counter("grpc_server_handled_total", "calls of etcd's clients that were answered", ({ listeners }) =>
+    listeners.calls.flatMap(({ labels, handled }) =>
+      handled.map((count, code) => [`grpc_code="${CODES[code]}",${labels}`, count] as const),
+    ),
+  ),
+  counter(
+    "etcd_server_client_requests_total",
+    "calls of etcd's clients, by the version that they name",
+    ({ listeners }) =>
+      [...listeners.requests].flatMap(([version, { unary, stream }]) => [
+        [`type="unary",client_api_version="${version}"`, unary] as const,
+        [`type="stream",client_api_version="${version}"`, stream] as const,
+      ]),
+  ),
+  counter(
+    "etcd_network_client_grpc_received_bytes_total",
+    "bytes from gRPC clients",
+    ({ listeners }) => listeners.receivedBytes,
+  ),
+  counter("etcd_network_client_grpc_sent_bytes_total", "bytes to gRPC clients", ({ listeners }) => listeners.sentBytes),
+  counter(
+    "etcd_server_health_success",
+    "answers of /health that the member is healthy",
+    ({ listeners }) => listeners.healthy,
+  ),
+  counter("etcd_server_health_failures", "answers of /health that it is not", ({ listeners }) => listeners.unhealthy),
+  counter("etcd_network_peer_sent_bytes_total", "bytes to a peer, without snapshots", byPeer("To", "sentBytes")),
+  counter(
+    "etcd_network_peer_received_bytes_total",
+    "bytes from a peer, without snapshots",
+    byPeer("From", "receivedBytes"),
+  ),
+  counter(
+    "etcd_network_peer_sent_failures_total",
+    "messages that could not be sent to a peer",
+    byPeer("To", "sendFailures"),
+  ),
+];
+
+function byPeer(label: string, count: Exclude<keyof PeerTraffic, "id">): Read<readonly Labelled[]> {
+  return ({ counts }) => counts.peers.map((peer) => [`${label}="${peer.id.toString(16)}"`, peer[count]]);
+}
+
+export const FIGURES: readonly Figure<Value>[] = [...Object.values(SAMPLED), ...Object.values(NEWEST), ...OTHERS];
+
+/** In Prometheus' text format. */
+export function figuresText(member: Measured): string {
+  return FIGURES.map((figure) => text(figure, member)).join("") + member.listeners.handling.text();
+}
+
+function text({ metric, read, unit = 1 }: Figure<Value>, member: Measured): string {
+  if (metric === undefined) return "";
+  const value = read(member);
+  return metricText(...metric, typeof value === "number" ? value * unit : value);
+}
+
+const valuesOf = <N extends string>(table: Table<N>, member: Measured): Readonly<Record<N, number>> =>
+  Object.fromEntries(Object.entries<Figure>(table).map(([name, { read }]) => [name, read(member)])) as Record<
+    N,
+    number
+  >;
+
+export const sampleOf = (member: Measured): Sample => valuesOf(SAMPLED, member);
+export const newestOf = (member: Measured): Omit<Figures, keyof Trends> => ({
+  ...sampleOf(member),
+  ...valuesOf(NEWEST, member),
+});

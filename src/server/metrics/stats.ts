@@ -1,0 +1,189 @@
+/**
+ * The vitals of all members: their newest figures, and their samples of the last hour. The member that gets the request
+ * asks all others.
+ */
+import { messageOf, StoreError } from "../../base/errors.ts";
+import { VERSION } from "../../base/version.ts";
+import { hostsOf } from "../../health/checks.ts";
+import { FIVE_MINUTES, type Sample, type Trends, trendsOf, withNames } from "../../health/stats.ts";
+import { sleep, type Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
+import type { Member } from "../../protocol/key-value.ts";
+import type { VitalsRequest } from "../../protocol/requests.ts";
+import type { VitalsResult, WiredVitals } from "../../protocol/responses.ts";
+import type { Part } from "../../replica/observer.ts";
+import { isLoopback } from "../../transport/address.ts";
+import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
+import { HealthLog } from "./health-log.ts";
+import { type Lately, MetricsSink, type ProcessFigures } from "./histograms.ts";
+import { figuresText, type Measured, newestOf, sampleOf } from "./registry.ts";
+
+const SAMPLE_MS = 10_000;
+/** The samples of an hour. */
+const SAMPLES = 360;
+/** How long to wait for another member. */
+const ANSWER_MS = 1_000;
+const RETRY_MS = 50;
+
+export interface VitalsOptions
+  extends Omit<Measured, "counts" | "process" | "lately" | "consistency">,
+    ConsistencyOptions {
+  readonly log: Logger;
+  readonly metrics: MetricsSink;
+  readonly ownCommand?: string | undefined;
+  readonly startCommands?: Readonly<Record<string, string>> | undefined;
+}
+
+/** The member needs it before its vitals, because it measures the replica. */
+export { MetricsSink };
+
+export class Vitals implements Part {
+  readonly consistency: ConsistencyCheck;
+  readonly #o: VitalsOptions;
+  readonly #ring = new Ring();
+  #process: ProcessFigures;
+  #lately: Lately;
+  #trends: Trends = trendsOf(undefined, []);
+  readonly #log: HealthLog;
+  #timer: Timer | undefined;
+
+  constructor(options: VitalsOptions) {
+    this.#o = options;
+    const consistency = new ConsistencyCheck(options);
+    this.consistency = consistency;
+    this.#log = new HealthLog({ ...options, consistency, vitals: () => this.all({ kind: "vitals" }) });
+    this.#process = options.metrics.process();
+    this.#lately = options.metrics.lately();
+  }
+
+  start(): void {
+    this.#log.start();
+    this.#timer = this.#o.clock.every(SAMPLE_MS, () => {
+      this.#process = this.#o.metrics.process();
+      this.#lately = this.#o.metrics.lately();
+      const sample = sampleOf(this.measured());
+      this.#ring.add(whole(sample));
+      const names = Object.keys(sample);
+      const named = (values: readonly number[]): Sample => withNames(names, values);
+      this.#trends = trendsOf(named(this.#ring.oldest!), this.#ring.newest(FIVE_MINUTES).map(named));
+    });
+  }
+
+  stop(): void {
+    this.#log.stop();
+    this.consistency.stop();
+    this.#timer?.cancel();
+  }
+
+  measured(): Measured {
+    const { replica } = this.#o;
+    const counts = { ...replica.metrics(), ...replica.machine.metrics };
+    return { ...this.#o, counts, consistency: this.consistency, process: this.#process, lately: this.#lately };
+  }
+
+  /** What Prometheus reads. */
+  page(): Promise<string> {
+    return this.#o.metrics.render(() => figuresText(this.measured()));
+  }
+
+  /** Answers for this member alone. */
+  own({ pastMs = 0 }: VitalsRequest): VitalsResult {
+    const { replica } = this.#o;
+    const { id, machine, soft } = replica;
+    const { progress } = replica.status();
+    const figures = { ...newestOf(this.measured()), ...this.#trends };
+    const others = machine.members().filter((member) => member.id !== id);
+    const member = machine.members().find((each) => each.id === id) ?? unlisted(id);
+    const { ownCommand, startCommands = {} } = this.#o;
+    // Other machines need not know the folders of this one.
+    const isLocal = hostsOf({ member }).every(isLoopback);
+    const vitals: WiredVitals = {
+      member,
+      version: VERSION,
+      leader: soft.leader,
+      clockAheadMs: 0,
+      figures: Object.keys(figures),
+      now: whole(figures),
+      samples: this.#ring.newest(Math.ceil(pastMs / SAMPLE_MS)),
+      peers: others.map((peer) => ({
+        id: peer.id,
+        isConnected: replica.connectedSince(peer.id) !== undefined,
+        index: progress.find((one) => one.id === peer.id)?.match ?? 0,
+      })),
+      ownCommand: isLocal ? ownCommand : undefined,
+      starts: isLocal ? Object.entries(startCommands).map(([name, command]) => ({ name, command })) : undefined,
+    };
+    return { kind: "vitals", members: [vitals] };
+  }
+
+  /** Answers for all members, in the order of their ids. */
+  async all(request: VitalsRequest): Promise<VitalsResult> {
+    const { replica } = this.#o;
+    const asked = replica.machine
+      .members()
+      .map((member) => (member.id === replica.id ? this.own(request).members[0]! : this.#other(member, request)));
+    return { kind: "vitals", members: await Promise.all(asked) };
+  }
+
+  async #other(member: Member, request: VitalsRequest): Promise<WiredVitals> {
+    const { clock, replica } = this.#o;
+    const deadline = clock.now() + ANSWER_MS;
+    for (;;) {
+      const begunAt = clock.wallNow();
+      try {
+        if (replica.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
+        const { members } = await replica.ask(member.id, { ...request, own: true }, deadline);
+        const [vitals] = members;
+        if (vitals === undefined) throw new StoreError("INTERNAL");
+        const time = vitals.now[vitals.figures.indexOf("time")] ?? begunAt;
+        return { ...vitals, clockAheadMs: Math.round(time - (begunAt + clock.wallNow()) / 2) };
+      } catch (error) {
+        // When the leader changes, calls to all other members fail, so ask again. Any other error becomes the answer
+        // for that member.
+        if (!StoreError.is(error, "LEADER_CHANGED") || clock.now() + RETRY_MS >= deadline) {
+          const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
+          return { member, error: messageOf(error), ...none };
+        }
+      }
+      await sleep(clock, RETRY_MS);
+    }
+  }
+}
+
+/** The newest samples. Its memory is fixed: 69 KB for 24 figures. */
+export class Ring {
+  #values: Float64Array = new Float64Array(0);
+  #added = 0;
+
+  add(sample: readonly number[]): void {
+    if (this.#added === 0) this.#values = new Float64Array(SAMPLES * sample.length);
+    this.#values.set(sample, (this.#added % SAMPLES) * sample.length);
+    this.#added += 1;
+  }
+
+  /** `undefined` before the first sample. */
+  get oldest(): number[] | undefined {
+    return this.#added === 0 ? undefined : this.#at(Math.max(0, this.#added - SAMPLES));
+  }
+
+  /** At most `count` samples, the oldest first. */
+  newest(count: number): number[][] {
+    const from = this.#added - Math.min(count, SAMPLES, this.#added);
+    return Array.from({ length: this.#added - from }, (_, i) => this.#at(from + i));
+  }
+
+  #at(sample: number): number[] {
+    const width = this.#values.length / SAMPLES;
+    const from = (sample % SAMPLES) * width;
+    return [...this.#values.subarray(from, from + width)];
+  }
+}
+
+/** Some network disks say that they have 8 EiB, which is too much for a number on the wire. */
+const whole = (figures: Sample): number[] =>
+  Object.values(figures).map((value) => Math.min(Math.round(value), Number.MAX_SAFE_INTEGER));
+
+/** A member that was removed, or that has not applied its own addition yet. */
+function unlisted(id: Member["id"]): Member {
+  return { id, name: "", peerUrls: [], clientUrls: [], isLearner: false };
+}

@@ -1,0 +1,370 @@
+/**
+ * etcd's lock and election services (etcd-semantics 6.6): the member waits in the queue for its clients. It uses etcd's
+ * keys, so these clients, quorate's own locks and Go programs wait in the same queue.
+ *
+ * Each caller has a key in the queue under its lease, and loses the key with the lease. A call that ends early deletes
+ * its key, unless another call with the same lease waits too.
+ */
+import { EMPTY, toByteString } from "../../base/bytes.ts";
+import { StoreError } from "../../base/errors.ts";
+import { type LeaseId, NO_LEASE, type Revision } from "../../base/ids.ts";
+import {
+  createdAt,
+  first,
+  isNewLeader,
+  prefixOf,
+  type QueueKey,
+  type QueueKind,
+  queueKeyOf,
+  queueOf,
+  type Sought,
+} from "../../lock-queue/queue.ts";
+import { Wait, type WaitOptions } from "../../lock-queue/retry.ts";
+import { TIDY_MS, Waiters } from "../../lock-queue/waiters.ts";
+import type { Clock } from "../../platform/clock.ts";
+import type { CallOptions, ServedWatch, WatchOutlet, WatchStreamOptions } from "../../protocol/channel.ts";
+import { type Identity, THE_MEMBER } from "../../protocol/identity.ts";
+import type { KeyValue, ResponseHeader } from "../../protocol/key-value.ts";
+import type {
+  CampaignRequest,
+  LeaderKey,
+  LockRequest,
+  QueueRequest,
+  Request,
+  RequestOp,
+  TxnRequest,
+} from "../../protocol/requests.ts";
+import type { QueueResult, Response, ResultOf, TxnResult } from "../../protocol/responses.ts";
+import type { Part } from "../../replica/observer.ts";
+import type { Envelope } from "../../state-machine/command.ts";
+import type { Applied } from "../../state-machine/state-machine.ts";
+import type { Call, Handlers } from "./handlers.ts";
+
+/** In seconds. A call without a lease gets one with this TTL, and nobody renews it. */
+const LEASE_TTL = 60;
+/** The most calls and observers that wait at the same time, together with the clean-ups of ended calls. */
+const WAITING_MAX = 16_384;
+const RETRY_MS = 100;
+
+export interface QueuesOptions {
+  readonly clock: Clock;
+  /** The time limit of one attempt to send a request. */
+  readonly requestTimeoutMs: number;
+  /** Whether this member has proposed the command since it started. */
+  readonly isOwn: (envelope: Envelope) => boolean;
+  /** Answers a request as if a client had sent it. */
+  readonly call: (request: Request, options: CallOptions, user: Identity) => Promise<Response>;
+  readonly watch: (outlet: WatchOutlet, options: WatchStreamOptions, user: Identity) => ServedWatch;
+}
+
+interface QueueCallOptions extends CallOptions {
+  readonly user: Identity;
+}
+
+export interface QueueAnswer {
+  readonly header: ResponseHeader;
+  readonly result: QueueResult;
+}
+
+export class Queues implements Part {
+  readonly #o: QueuesOptions;
+  readonly #waiters = new Waiters();
+  /** Calls and observers that wait. */
+  readonly #waiting = new Set<Wait>();
+  /** The clean-up of calls that have ended. */
+  readonly #lasting = new Set<Wait>();
+  /**
+   * By queue key: the call whose request to create the key got no answer. If the request is applied later, `token` is
+   * the key's create revision. With another create revision, the key belongs to another call with the same lease.
+   */
+  readonly #unanswered = new Map<string, { token: Revision | undefined }>();
+  /** Absent while `#unanswered` is empty, so that it costs the other writes nothing. */
+  applied: Part["applied"];
+  #isStopped = false;
+
+  constructor(options: QueuesOptions) {
+    this.#o = options;
+  }
+
+  get handlers(): Pick<Handlers, QueueRequest["kind"]> {
+    const handle = async (request: QueueRequest, call: Call): Promise<Response> => this.handle(request, call);
+    return { lock: handle, unlock: handle, campaign: handle, proclaim: handle, resign: handle, leader: handle };
+  }
+
+  async handle(request: QueueRequest, options: QueueCallOptions): Promise<QueueAnswer> {
+    switch (request.kind) {
+      case "lock": {
+        const { queueKey, token, header } = await this.#turn(request, EMPTY, "lock", options);
+        return { header, result: { kind: "lock", key: queueKey.key, token } };
+      }
+      case "unlock": {
+        const { header } = await this.#call({ kind: "deleteRange", key: request.key } as const, options);
+        return { header, result: { kind: "unlock" } };
+      }
+      case "campaign": {
+        const { queueKey, token, header } = await this.#turn(request, request.value, "election", options);
+        const leader = { name: request.name, key: queueKey.key, revision: token, lease: queueKey.lease };
+        return { header, result: { kind: "campaign", leader } };
+      }
+      case "proclaim": {
+        const { key, lease, ...leader } = given(request.leader);
+        const put: RequestOp = { kind: "put", key, value: request.value, lease };
+        const { header, result } = await this.#txn([createdAt(key, leader.revision)], [put], options);
+        if (!result.succeeded) throw new StoreError("ELECTION_NOT_LEADER");
+        return { header, result: { kind: "proclaim" } };
+      }
+      case "resign": {
+        const { key, revision: token } = given(request.leader);
+        const { header } = await this.#txn([createdAt(key, token)], [{ kind: "deleteRange", key }], options);
+        return { header, result: { kind: "resign" } };
+      }
+      case "leader": {
+        const { header, result } = await this.#call(first(prefixOf(request.name, "election")), options);
+        const [kv] = result.kvs;
+        if (kv === undefined) throw new StoreError("ELECTION_NO_LEADER");
+        return { header, result: { kind: "leader", kv } };
+      }
+    }
+  }
+
+  /**
+   * Sends the leaders of an election to an outlet. An outlet that does not keep up may miss some, but always gets the
+   * newest.
+   */
+  observe(name: Uint8Array, outlet: WatchOutlet, user: Identity): Pick<ServedWatch, "resume" | "close"> {
+    const isFull = this.#isFull;
+    const wait = this.#begin(this.#waiting, {});
+    // Do not throw: the request may have waited on the stream, and nobody would catch the error.
+    if (isFull) wait.end(new StoreError("TOO_MANY_REQUESTS"));
+    let resumed = (): void => {};
+    const tell = async (): Promise<void> => {
+      using _ = wait;
+      const prefix = prefixOf(name, "election");
+      let sent: KeyValue | undefined;
+      for (;;) {
+        await wait.until(
+          new Promise<void>((resolve) => {
+            resumed = () => {
+              if (outlet.writable) resolve();
+            };
+            resumed();
+          }),
+        );
+        const { header, result } = await wait.persist((call) => this.#call(first(prefix), this.#attempt(user, call)));
+        const [kv] = result.kvs;
+        if (kv !== undefined && isNewLeader(sent, kv)) {
+          outlet.send(leaderUpdate(header, kv));
+          sent = kv;
+        }
+        // Read the leader again after any change of its key. If nobody leads, wait for any change in the queue.
+        const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
+        await this.#change([{ ...watched, from: header.revision + 1 }], wait, user);
+      }
+    };
+    tell().catch((error) => outlet.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })));
+    return { resume: () => resumed(), close: () => wait.end(new StoreError("CANCELLED")) };
+  }
+
+  /** Looks for the late request of a call in `#unanswered`. */
+  #noteLate({ envelope, outcome }: Applied): void {
+    if (envelope?.command.kind !== "txn") return;
+    // The lock service does not number its writes, but clients do.
+    if (envelope.clientId !== 0 || !this.#o.isOwn(envelope)) return;
+    const [put] = envelope.command.success;
+    if (put?.kind !== "put" || !outcome.ok || outcome.result.kind !== "txn" || !outcome.result.succeeded) return;
+    const call = this.#unanswered.get(toByteString(put.key));
+    if (call !== undefined) call.token = outcome.result.revision;
+  }
+
+  /** Ends all waiting calls. They can still delete their keys. */
+  end(error: StoreError): void {
+    for (const wait of [...this.#waiting]) wait.end(error);
+  }
+
+  /** Call this when nothing can be written any more. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const wait of [...this.#waiting, ...this.#lasting]) wait.end(stopped());
+  }
+
+  /** Enters the queue, and waits for the lock or the leadership. */
+  async #turn(
+    { name, lease: brought = NO_LEASE }: LockRequest | CampaignRequest,
+    value: Uint8Array,
+    kind: QueueKind,
+    options: QueueCallOptions,
+  ): Promise<{ readonly queueKey: QueueKey; readonly token: Revision; readonly header: ResponseHeader }> {
+    prefixOf(name, kind);
+    const { user } = options;
+    if (this.#isFull) throw new StoreError("TOO_MANY_REQUESTS");
+    using wait = this.#begin(this.#waiting, options);
+    const queueKey = queueKeyOf(name, kind, brought === NO_LEASE ? await this.#grant(user) : brought);
+    // Limit the time until the call's key is in the queue: if this member cannot serve, another member may.
+    const patience = this.#o.clock.after(this.#patienceMs, () => wait.end(new StoreError("TIMEOUT")));
+    const created: { token: Revision | undefined } = { token: undefined };
+    try {
+      const turn = await this.#waiters.take(queueKey, value, {
+        wait,
+        hasCreated: (token) => token === created.token,
+        lasting: (tidying = {}) => this.#begin(this.#lasting, tidying),
+        send: async (request, call) => {
+          try {
+            return await this.#call(request, this.#attempt(user, call));
+          } catch (error) {
+            const isLost = request.kind === "txn" && StoreError.is(error) && error.outcome !== "rejected";
+            if (isLost) {
+              this.#unanswered.set(toByteString(queueKey.key), created);
+              this.applied = (applied) => this.#noteLate(applied);
+            }
+            throw error;
+          }
+        },
+        tidy: (request, call) => this.#call(request, this.#attempt(THE_MEMBER, call)),
+        deletion: (sought) => this.#change(sought, wait, user, true),
+        entered: () => patience.cancel(),
+        revoke: brought === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
+      });
+      const { stay, header } = turn;
+      this.#waiters.keep(stay);
+      return { queueKey, token: stay.sharedKey.token, header };
+    } finally {
+      patience.cancel();
+    }
+  }
+
+  async #grant(user: Identity): Promise<LeaseId> {
+    // Never repeat this: if the answer is lost, a lease may exist whose id nobody knows.
+    const { result } = await this.#call({ kind: "leaseGrant", ttl: LEASE_TTL } as const, this.#attempt(user));
+    return result.id;
+  }
+
+  async #revoke(id: LeaseId): Promise<boolean> {
+    try {
+      await this.#call({ kind: "leaseRevoke", id } as const, { timeoutMs: TIDY_MS, user: THE_MEMBER });
+      return true;
+    } catch (error) {
+      if (!StoreError.is(error)) throw error;
+      return error.code === "LEASE_NOT_FOUND";
+    }
+  }
+
+  /**
+   * Resolves with the first of these keys that changes. Undefined if the watch was cancelled, for example because the
+   * history is compacted.
+   */
+  #change(
+    sought: readonly (Sought & { readonly rangeEnd?: Uint8Array | undefined })[],
+    wait: Wait,
+    user: Identity,
+    onlyDeletions: boolean = false,
+  ): Promise<Uint8Array | undefined> {
+    let stream: ServedWatch | undefined;
+    const change = new Promise<Uint8Array | undefined>((resolve, reject) => {
+      stream = this.#o.watch(
+        {
+          writable: true,
+          send: ({ events, canceled }) => {
+            if (canceled || events.length > 0) resolve(events[0]?.kv.key);
+          },
+          ended: reject,
+        },
+        {},
+        user,
+      );
+      for (const { key, rangeEnd, from } of sought) {
+        stream.request({
+          kind: "create",
+          key,
+          ...(rangeEnd === undefined ? {} : { rangeEnd }),
+          startRevision: from,
+          noPut: onlyDeletions,
+        });
+      }
+    });
+    return wait.until(change).finally(() => stream?.close());
+  }
+
+  get #isFull(): boolean {
+    return this.#waiting.size + this.#lasting.size >= WAITING_MAX;
+  }
+
+  get #patienceMs(): number {
+    return 3 * this.#o.requestTimeoutMs;
+  }
+
+  #begin(among: Set<Wait>, options: WaitOptions): Wait {
+    const { clock } = this.#o;
+    // Each call that enters a queue is in `#lasting`, so no call needs these any more.
+    if (this.#lasting.size === 0) {
+      this.#unanswered.clear();
+      this.applied = undefined;
+    }
+    const patienceMs = among === this.#waiting ? this.#patienceMs : undefined;
+    const wait = new Listed(among, { clock, isTemporary, pauseMs: () => RETRY_MS, patienceMs }, options);
+    if (this.#isStopped) wait.end(stopped());
+    return wait;
+  }
+
+  #attempt(user: Identity, call?: { readonly signal: AbortSignal }): QueueCallOptions {
+    return { timeoutMs: this.#o.requestTimeoutMs, signal: call?.signal, user };
+  }
+
+  #txn(
+    compare: TxnRequest["compare"],
+    success: readonly RequestOp[],
+    options: QueueCallOptions,
+  ): Promise<Response<TxnResult>> {
+    return this.#call({ kind: "txn", compare, success, failure: [] }, options);
+  }
+
+  async #call<Q extends Request>(
+    request: Q,
+    { timeoutMs, signal, user }: QueueCallOptions,
+  ): Promise<Response<ResultOf<Q>>> {
+    return (await this.#o.call(request, { timeoutMs, signal }, user)) as Response<ResultOf<Q>>;
+  }
+}
+
+/** A wait that leaves its set when it is over. */
+class Listed extends Wait {
+  readonly #among: Set<Wait>;
+
+  constructor(among: Set<Wait>, ...how: ConstructorParameters<typeof Wait>) {
+    super(...how);
+    this.#among = among;
+    among.add(this);
+  }
+
+  override [Symbol.dispose](): void {
+    super[Symbol.dispose]();
+    this.#among.delete(this);
+  }
+}
+
+function stopped(): StoreError {
+  return new StoreError("STOPPED", { outcome: "unknown" });
+}
+
+function given(leader: LeaderKey | undefined): LeaderKey {
+  if (leader === undefined || leader === null) throw new StoreError("ELECTION_LEADER_MISSING");
+  return leader;
+}
+
+function leaderUpdate(header: ResponseHeader, kv: KeyValue): Parameters<WatchOutlet["send"]>[0] {
+  const none = { watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false };
+  return { ...none, header, events: [{ type: "put", kv }] };
+}
+
+/** Whether the same step may succeed later. */
+function isTemporary(error: unknown): boolean {
+  if (!StoreError.is(error)) return false;
+  switch (error.code) {
+    case "NO_LEADER":
+    case "LEADER_CHANGED":
+    case "TIMEOUT":
+    case "TOO_MANY_REQUESTS":
+      return true;
+    default:
+      return false;
+  }
+}

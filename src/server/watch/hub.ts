@@ -1,0 +1,775 @@
+/**
+ * Finds the events for all watchers of this member. For each watcher, the hub keeps only `next`, the first revision
+ * that this watcher has not seen. So slow readers cost no memory. An example, in which the newest revision is 900:
+ *
+ *     revisions  1 .................. 400 | 401 ................................. 900
+ *                only in the database     | also in the history in memory
+ *     watchers          B: next 250       |              A: next 880              C sleeps: it has seen everything
+ *     lane              behind            |              live
+ *
+ * - Revision 901 changes a key of C. The hub wakes C, and C gets the event in the live lane.
+ * - B reads from the database, in a lane of its own. So C does not wait for B, although B came first.
+ * - Every second revision changes a key of B. So its first batch, with 128 events, ends at revision 504. The next
+ *   events are in the history, and B goes on in the live lane.
+ * - The connection of A takes no more events now. Once it does, A reads on from revision 880.
+ */
+import { toByteString } from "../../base/bytes.ts";
+import { FAILURES } from "../../base/errors.ts";
+import type { Budget, Slices } from "../../kv/time-slicing.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Random } from "../../platform/random.ts";
+import { type Span, spanOf } from "../../protocol/range.ts";
+import { type WatchCreate, type WatchUpdate, type WireEvent, weightOf } from "../../protocol/watch.ts";
+import { type Batch, BatchReader, pinFor, revisionMissing, type WatchSelection, type WatchSource } from "./reader.ts";
+import { WatchIndex } from "./watcher-index.ts";
+
+export type { WatchCreate };
+
+/** etcd's WatchResponse without its header. The owner of the sink adds the header, with `revision`. */
+export interface WatchMessage extends WatchUpdate {
+  /** 0 if a compaction ended the watcher. */
+  readonly revision: number;
+}
+
+/**
+ * Receives the messages of a stream, and must accept them all. When it is not `writable`, the hub still sends up to one
+ * batch from each lane. Call `resume` when it is writable again, and pass on no requests until then.
+ */
+export interface WatchSink {
+  readonly writable: boolean;
+  send(message: WatchMessage): void;
+}
+
+export interface WatchHubOptions {
+  readonly source: WatchSource;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The state is damaged, or an invariant is broken. The hub has stopped, and the member must stop too. */
+  readonly onFailure: (error: unknown) => void;
+  /** etcd's `watch-progress-notify-interval`: at least 100. Default 10 minutes. */
+  readonly progressIntervalMs?: number | undefined;
+  /** Messages of at least this size are split if the watcher asked for fragments. Default 2 MiB. */
+  readonly fragmentBytes?: number | undefined;
+}
+
+/** etcd's texts for a refused creation. */
+const REASON = {
+  compacted: FAILURES.COMPACTED.message,
+  emptyRange: "mvcc: watcher range is empty",
+  duplicateId: "mvcc: duplicate watch ID provided on the WatchStream",
+} as const;
+
+const PROGRESS_INTERVAL_MS = 10 * 60_000;
+/** The default limit for a request (1.5 MiB), plus 512 KiB. */
+const FRAGMENT_BYTES = 2 << 20;
+
+/**
+ * The most steps in one turn of the event loop. `BEHIND_STEPS` is lower, because each of its steps may read from the
+ * disk.
+ */
+const MATCH_STEPS = 2_048;
+const LIVE_STEPS = 2_048;
+const BEHIND_STEPS = 256;
+/** How many watchers may get a progress message in one turn. */
+const TELL_STEPS = 256;
+
+const NO_EVENTS: readonly WireEvent[] = [];
+
+/** A watcher, and how far it has read. */
+class Cursor {
+  readonly stream: ServerWatchStream;
+  readonly id: number;
+  readonly selection: WatchSelection;
+  readonly start: number;
+  readonly progressNotify: boolean;
+  readonly fragment: boolean;
+  /**
+   * True if the client has seen everything before `next`. Such a watcher survives a compaction that dropped none of its
+   * changes.
+   */
+  resumed: boolean;
+  /** The first revision that was not delivered whole. It may be old if no later one changed the watcher's keys. */
+  next: number;
+  /** The first change of that revision that was not delivered. */
+  sub = 0;
+  /** While a revision is delivered in parts: the revision in the header of each part. */
+  stamp: number | undefined;
+  /** Everything is delivered. The next change wakes the watcher. */
+  synced = false;
+  /** A compaction ended the watcher. Its id stays taken until the client cancels it. */
+  compacted = false;
+  hadEvents = false;
+  /** The client knows that it has seen everything up to this revision. */
+  sentRevision: number;
+
+  constructor(
+    stream: ServerWatchStream,
+    id: number,
+    span: Span,
+    request: WatchCreate,
+    next: number,
+    mayRead: WatchSelection["mayRead"],
+  ) {
+    this.stream = stream;
+    this.id = id;
+    this.selection = {
+      span,
+      noPut: request.noPut === true,
+      noDelete: request.noDelete === true,
+      prevKv: request.prevKv === true,
+      mayRead,
+    };
+    this.start = request.startRevision ?? 0;
+    this.progressNotify = request.progressNotify === true;
+    this.fragment = request.fragment === true;
+    this.resumed = request.resumed === true;
+    this.next = next;
+    this.sentRevision = next - 1;
+  }
+}
+
+/** The last batch for a watcher that keeps up. Thousands of watchers of one key get this batch, which is read once. */
+interface Shared {
+  readonly selection: WatchSelection;
+  readonly fragment: boolean;
+  readonly from: Pick<Batch, "next" | "sub">;
+  /** The store's revision when the reading began. */
+  readonly revision: number;
+  readonly batch: Batch;
+}
+
+interface Lane {
+  /** Watchers with something to read. The one that has waited longest comes first. */
+  readonly queue: Set<Cursor>;
+  readonly budget: Budget;
+  reading:
+    | {
+        readonly cursor: Cursor;
+        readonly revision: number;
+        /** Ends with `undefined` if a compaction has dropped changes of the watcher's keys. */
+        readonly slices: Slices<Batch | undefined>;
+        readonly unpin: () => void;
+      }
+    | undefined;
+}
+
+const newLane = (): Lane => ({ queue: new Set(), budget: { left: 0 }, reading: undefined });
+
+export class WatchHub {
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #onFailure: (error: unknown) => void;
+  readonly #progressIntervalMs: number;
+  readonly #fragmentBytes: number;
+  readonly #index = new WatchIndex<Cursor>();
+  readonly #streams = new Set<ServerWatchStream>();
+  readonly #live = newLane();
+  readonly #behind = newLane();
+  readonly #matchBudget: Budget = { left: 0 };
+  #matching: { readonly slices: Slices<true>; readonly unpin: () => void } | undefined;
+  #source: WatchSource;
+  #shared: Shared | undefined;
+  /** All watchers of changes up to this revision were woken. */
+  #seen: number;
+  /**
+   * Watchers whose client knows only revisions below this one get a progress message. Otherwise the next compaction may
+   * drop the revisions from which they would resume.
+   */
+  #tellBelow = 0;
+  #compacted = -1;
+  /** Like `#tellBelow`, but set by `notifyBelow`. It also holds for streams with `unrequestedProgress`. */
+  #notifyBelow = 0;
+  /** Watchers that were not checked since the last compaction or `notifyBelow`. */
+  #toTell: Iterator<Cursor> | undefined;
+  #scheduled = false;
+  #stopped = false;
+
+  constructor(options: WatchHubOptions) {
+    this.#source = options.source;
+    this.#clock = options.clock;
+    this.#random = options.random;
+    this.#onFailure = options.onFailure;
+    this.#progressIntervalMs = Math.max(100, options.progressIntervalMs ?? PROGRESS_INTERVAL_MS);
+    this.#fragmentBytes = options.fragmentBytes ?? FRAGMENT_BYTES;
+    this.#seen = options.source.store.revision;
+    this.#tellLate();
+  }
+
+  get streams(): number {
+    return this.#streams.size;
+  }
+
+  /** Watchers that may still get events. */
+  get watchers(): number {
+    return this.#index.size;
+  }
+
+  /** Counts watchers that lag, and those whose connection does not take more events yet. */
+  get slowWatchers(): number {
+    let count = 0;
+    for (const stream of this.#streams) {
+      for (const cursor of stream.cursors()) if (!cursor.synced && !cursor.compacted) count += 1;
+    }
+    return count;
+  }
+
+  /** With `unrequestedProgress`, watchers without `progressNotify` get the progress messages that they need to resume. */
+  open(sink: WatchSink, unrequestedProgress: boolean = false): ServerWatchStream {
+    const stream: ServerWatchStream = new ServerWatchStream(sink, unrequestedProgress, {
+      create: (request, id, mayRead) => this.#create(stream, request, id, mayRead),
+      remove: (cursor) => this.#remove(cursor),
+      enqueue: (cursor) => this.#enqueue(cursor),
+      progress: () => this.#progressRevision(),
+      revision: () => this.#source.store.revision,
+      closed: () => this.#streams.delete(stream),
+      every: (callback) => this.#clock.every(this.#progressIntervalMs * (1 + this.#random.next() / 10), callback),
+    });
+    if (!this.#stopped) this.#streams.add(stream);
+    return stream;
+  }
+
+  /** Call this after each applied entry, while its changes are still in the history. */
+  published(): void {
+    if (this.#stopped) return;
+    const { store } = this.#source;
+    const isCompacted = this.#compacted !== store.compactRevision;
+    if (isCompacted) this.#tellLate();
+    else if (this.#seen === store.revision) return;
+    else if (this.#index.size === 0 && this.#matching === undefined) {
+      this.#seen = store.revision;
+      return;
+    }
+    this.#guarded(() => this.#match());
+    this.#schedule();
+  }
+
+  /** A snapshot replaced the state. Each watcher keeps its next revision, or ends as compacted (B51). */
+  replace(source: WatchSource): void {
+    this.#endReads();
+    for (const stream of this.#streams) {
+      for (const cursor of stream.cursors()) if (cursor.synced) cursor.next = Math.max(cursor.next, this.#seen + 1);
+    }
+    this.#source = source;
+    this.#seen = source.store.revision;
+    this.#tellLate();
+    for (const stream of this.#streams) {
+      for (const cursor of stream.cursors()) {
+        cursor.synced = false;
+        cursor.resumed = true;
+        this.#enqueue(cursor);
+      }
+    }
+  }
+
+  /** Sends a progress message to each synced watcher whose client knows only revisions below `revision`. */
+  notifyBelow(revision: number): void {
+    if (revision <= this.#notifyBelow) return;
+    this.#notifyBelow = revision;
+    this.#toTell = this.#cursors();
+    this.#schedule();
+  }
+
+  /** Like `notifyBelow` with the newest revision, but finishes in this turn, because the streams end next. */
+  notifyBeforeStop(): void {
+    this.#notifyBelow = this.#seen;
+    for (const cursor of this.#cursors()) if (cursor.synced) this.#tell(cursor);
+  }
+
+  /** Does not tell the clients. */
+  stop(): void {
+    this.#stopped = true;
+    for (const stream of this.#streams) stream.close();
+    this.#endReads();
+  }
+
+  #endReads(): void {
+    this.#shared = undefined;
+    this.#matching?.unpin();
+    this.#matching = undefined;
+    for (const lane of [this.#live, this.#behind]) {
+      lane.reading?.unpin();
+      lane.reading = undefined;
+      lane.queue.clear();
+    }
+  }
+
+  #create(
+    stream: ServerWatchStream,
+    request: WatchCreate,
+    id: number,
+    mayRead: WatchSelection["mayRead"],
+  ): Cursor | undefined {
+    if (this.#stopped) return undefined;
+    const { store } = this.#source;
+    const key = request.key.length === 0 ? Uint8Array.of(0) : request.key;
+    const span = spanOf(key, request.rangeEnd);
+    const start = request.startRevision ?? 0;
+    const cursor = new Cursor(stream, id, span, request, start > 0 ? start : store.revision + 1, mayRead);
+    this.#index.add(span, cursor);
+    if (cursor.next > store.revision) cursor.synced = true;
+    else this.#enqueue(cursor);
+    return cursor;
+  }
+
+  #remove(cursor: Cursor): void {
+    this.#index.remove(cursor.selection.span, cursor);
+    for (const lane of [this.#live, this.#behind]) {
+      lane.queue.delete(cursor);
+      if (lane.reading?.cursor !== cursor) continue;
+      lane.reading.unpin();
+      lane.reading = undefined;
+    }
+  }
+
+  #enqueue(cursor: Cursor): void {
+    if (this.#stopped || cursor.compacted) return;
+    (this.#isLive(cursor) ? this.#live : this.#behind).queue.add(cursor);
+    this.#schedule();
+  }
+
+  #isLive({ next, resumed }: Cursor): boolean {
+    const { history, compactRevision } = this.#source.store;
+    // A resumed watcher may need `#passOver`, which visits all keys of a range. That must not delay new events.
+    return next >= history.first && !(resumed && next < compactRevision);
+  }
+
+  /**
+   * After a compaction, idle watchers with `progressNotify` get a progress message. Otherwise a client that reconnects
+   * would resume at a compacted revision and lose its watch.
+   */
+  #tellLate(): void {
+    const { compactRevision, revision } = this.#source.store;
+    this.#compacted = compactRevision;
+    this.#tellBelow = Math.ceil((compactRevision + revision) / 2);
+    this.#toTell = this.#cursors();
+  }
+
+  *#cursors(): Generator<Cursor, void, undefined> {
+    for (const stream of this.#streams) yield* stream.cursors();
+  }
+
+  #tellSome(): void {
+    for (let left = TELL_STEPS; left > 0 && this.#toTell !== undefined; left--) {
+      const { done, value } = this.#toTell.next();
+      if (done === true) this.#toTell = undefined;
+      else if (value.synced) this.#tell(value);
+    }
+  }
+
+  /** Sends a progress message if it is due. The watcher has seen everything up to `#seen`. */
+  #tell(cursor: Cursor): void {
+    const { stream } = cursor;
+    if (this.#seen <= cursor.sentRevision || !this.#needsProgress(cursor)) return;
+    if (stream.accepts(cursor)) {
+      cursor.sentRevision = this.#seen;
+      stream.send(cursor.id, this.#seen, {});
+      return;
+    }
+    // The watcher gets the message when its connection takes events again.
+    cursor.synced = false;
+    cursor.next = Math.max(cursor.next, this.#seen + 1);
+    stream.wait(cursor);
+  }
+
+  #needsProgress({ progressNotify, sentRevision, start, stream }: Cursor): boolean {
+    if (progressNotify) return sentRevision < this.#tellBelow || sentRevision < this.#notifyBelow;
+    if (!stream.unrequestedProgress) return false;
+    // Without a start revision, etcd's Go client resumes at the revision of the `created` response, not after it.
+    const resumeAt = start > 0 ? sentRevision + 1 : sentRevision;
+    return sentRevision < this.#notifyBelow || resumeAt < this.#compacted;
+  }
+
+  #match(): void {
+    if (this.#matching === undefined) {
+      const { store } = this.#source;
+      if (this.#seen >= store.revision) return;
+      this.#matching = { slices: this.#matchAll(), unpin: store.pin(Math.max(this.#seen, store.compactRevision)) };
+    }
+    this.#matchBudget.left = MATCH_STEPS;
+    if (this.#matching.slices.next().done !== true) return;
+    this.#matching.unpin();
+    this.#matching = undefined;
+  }
+
+  *#matchAll(): Slices<true> {
+    const { store } = this.#source;
+    const budget = this.#matchBudget;
+    while (this.#seen < store.revision) {
+      const revision = this.#seen + 1;
+      const wake = (cursor: Cursor): void => {
+        if (!cursor.synced || revision < cursor.next) return;
+        cursor.synced = false;
+        cursor.next = revision;
+        this.#enqueue(cursor);
+      };
+      const changes = store.history.changesAt(revision);
+      for (let sub = 0; changes === undefined || sub < changes.length; sub++) {
+        // A revision that is too large for the history is read from the state. The pin protects it from compactions.
+        const kv = changes === undefined ? this.#source.find(revision, sub) : changes.at(sub);
+        if (kv === undefined && sub === 0) throw revisionMissing(revision);
+        if (kv === undefined) break;
+        budget.left -= 1 + this.#index.matches(toByteString(kv.key), wake);
+        if (budget.left <= 0) yield;
+      }
+      this.#seen = revision;
+    }
+    return true;
+  }
+
+  #schedule(): void {
+    if (this.#scheduled || this.#stopped) return;
+    if (!this.#hasWork()) {
+      this.#shared = undefined;
+      return;
+    }
+    this.#scheduled = true;
+    this.#clock.defer(() => {
+      this.#scheduled = false;
+      if (this.#stopped) return;
+      this.#guarded(() => {
+        this.#match();
+        this.#tellSome();
+        this.#work(this.#live, LIVE_STEPS);
+        this.#work(this.#behind, BEHIND_STEPS);
+      });
+      this.#schedule();
+    });
+  }
+
+  #hasWork(): boolean {
+    const isBusy = ({ queue, reading }: Lane): boolean => queue.size > 0 || reading !== undefined;
+    return this.#matching !== undefined || this.#toTell !== undefined || isBusy(this.#live) || isBusy(this.#behind);
+  }
+
+  #guarded(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      this.stop();
+      this.#onFailure(error);
+    }
+  }
+
+  #work(lane: Lane, steps: number): void {
+    lane.budget.left = steps;
+    // One iterator for the whole turn: a new one would first skip all entries that were deleted before.
+    const queued = lane.queue.values();
+    while (lane.budget.left > 0 && !this.#stopped) {
+      if (lane.reading === undefined) {
+        const { value: cursor } = queued.next();
+        if (cursor === undefined) return;
+        lane.queue.delete(cursor);
+        lane.budget.left -= 1;
+        this.#begin(lane, cursor);
+        continue;
+      }
+      const { cursor, revision, slices, unpin } = lane.reading;
+      const { done, value } = slices.next();
+      if (done !== true) continue;
+      unpin();
+      lane.reading = undefined;
+      if (value === undefined) {
+        this.#endCompacted(cursor);
+        continue;
+      }
+      const { selection, fragment, next, sub } = cursor;
+      if (lane === this.#live) this.#shared = { selection, fragment, from: { next, sub }, revision, batch: value };
+      this.#deliver(cursor, value);
+    }
+  }
+
+  #begin(lane: Lane, cursor: Cursor): void {
+    const { store } = this.#source;
+    if (!cursor.stream.accepts(cursor)) {
+      cursor.stream.wait(cursor);
+    } else if (cursor.next < store.compactRevision && !cursor.resumed) {
+      this.#endCompacted(cursor);
+    } else if (cursor.next > store.revision) {
+      cursor.synced = true;
+      this.#tell(cursor);
+    } else if (this.#isLive(cursor) !== (lane === this.#live)) {
+      // While the watcher waited, the history dropped its next revision.
+      this.#enqueue(cursor);
+    } else if (lane === this.#live && this.#isShared(cursor)) {
+      const { batch } = this.#shared!;
+      // Nothing is read here, but sending the batch costs time.
+      lane.budget.left -= (batch.events.length >>> 2) + (batch.bytes >>> 14);
+      this.#deliver(cursor, batch);
+    } else if (cursor.next < store.compactRevision) {
+      const at = store.compactRevision;
+      const slices = this.#passOver(cursor, at, lane.budget);
+      lane.reading = { cursor, revision: store.revision, slices, unpin: store.pin(at) };
+    } else {
+      const { pinned, unpin } = pinFor(this.#source, cursor.next);
+      const partBytes = cursor.fragment ? this.#fragmentBytes : undefined;
+      const reader = new BatchReader(this.#source, cursor.selection, cursor, pinned, lane.budget, partBytes);
+      lane.reading = { cursor, revision: store.revision, slices: reader.read(), unpin };
+    }
+  }
+
+  /** Returns an empty batch up to the compact revision `at` if the watcher's keys did not change until there. */
+  *#passOver({ selection, next }: Cursor, at: number, budget: Budget): Slices<Batch | undefined> {
+    const isQuiet = yield* this.#source.store.isQuiet(selection.span, next, at, budget);
+    return isQuiet ? { events: [], bytes: 0, next: at + 1, sub: 0, isLive: false } : undefined;
+  }
+
+  #endCompacted(cursor: Cursor): void {
+    const { compactRevision } = this.#source.store;
+    cursor.compacted = true;
+    this.#index.remove(cursor.selection.span, cursor);
+    cursor.stream.send(cursor.id, 0, { canceled: true, compactRevision });
+  }
+
+  /** This watcher needs exactly the batch that was read last. */
+  #isShared({ selection, fragment, next, sub }: Cursor): boolean {
+    const shared = this.#shared;
+    return (
+      shared !== undefined &&
+      shared.from.next === next &&
+      shared.from.sub === sub &&
+      shared.fragment === fragment &&
+      shared.revision === this.#source.store.revision &&
+      isSame(shared.selection, selection)
+    );
+  }
+
+  #deliver(cursor: Cursor, { events, bytes, next, sub, isLive }: Batch): void {
+    const last = events[events.length - 1];
+    // All parts of a revision have the same revision in their headers.
+    const lastRevision = sub > 0 ? next : last?.kv.modRevision;
+    const stamp = cursor.stamp ?? (isLive && lastRevision !== undefined ? lastRevision : this.#source.store.revision);
+    const hasBegun = cursor.stamp !== undefined;
+    cursor.next = next;
+    cursor.sub = sub;
+    cursor.stamp = sub > 0 ? stamp : undefined;
+    // If parts of a revision were sent, the last part must follow, even if a compaction has dropped its events.
+    if (last !== undefined || hasBegun) {
+      cursor.hadEvents = true;
+      if (sub === 0 && last !== undefined) cursor.sentRevision = last.kv.modRevision;
+      if (sub > 0) cursor.stream.send(cursor.id, stamp, { events, fragment: true });
+      else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendParts(cursor, stamp, events);
+      else cursor.stream.send(cursor.id, stamp, { events });
+    }
+    // The sink may have ended the watcher.
+    if (!cursor.stream.has(cursor)) return;
+    if (next <= this.#source.store.revision) {
+      this.#enqueue(cursor);
+      return;
+    }
+    cursor.synced = true;
+    this.#tell(cursor);
+  }
+
+  #sendParts(cursor: Cursor, revision: number, events: readonly WireEvent[]): void {
+    let from = 0;
+    let bytes = 0;
+    for (let i = 0; i < events.length; i++) {
+      const weight = weightOf(events[i]!);
+      if (i > from && bytes + weight >= this.#fragmentBytes) {
+        cursor.stream.send(cursor.id, revision, { events: events.slice(from, i), fragment: true });
+        from = i;
+        bytes = 0;
+      }
+      bytes += weight;
+    }
+    cursor.stream.send(cursor.id, revision, { events: events.slice(from) });
+  }
+
+  /** Watchers that sleep have seen everything up to this revision. Undefined while changes are still being matched. */
+  #progressRevision(): number | undefined {
+    return this.#seen === this.#source.store.revision ? this.#seen : undefined;
+  }
+}
+
+function isSame(a: WatchSelection, b: WatchSelection): boolean {
+  return (
+    a.span.low === b.span.low &&
+    a.span.high === b.span.high &&
+    a.span.single === b.span.single &&
+    a.noPut === b.noPut &&
+    a.noDelete === b.noDelete &&
+    a.prevKv === b.prevKv &&
+    a.mayRead === b.mayRead
+  );
+}
+
+/** The part of the hub that its streams use. */
+interface StreamHost {
+  create(request: WatchCreate, id: number, mayRead: WatchSelection["mayRead"]): Cursor | undefined;
+  remove(cursor: Cursor): void;
+  enqueue(cursor: Cursor): void;
+  progress(): number | undefined;
+  revision(): number;
+  closed(): void;
+  every(callback: () => void): Timer;
+}
+
+/** The watchers of one client's stream. */
+export class ServerWatchStream {
+  /** @internal */
+  readonly unrequestedProgress: boolean;
+  readonly #sink: WatchSink;
+  readonly #host: StreamHost;
+  readonly #cursors = new Map<number, Cursor>();
+  /** Watchers with something to read that the sink does not accept now. */
+  #waiting = new Set<Cursor>();
+  /**
+   * The watcher whose last message was a fragment. Other watchers wait for its last fragment, because etcd's Go client
+   * drops messages that come in between.
+   */
+  #fragmenting: number | undefined;
+  /** Messages that could not wait in a cursor meanwhile: responses to requests, and batches that were being read. */
+  #deferred: WatchMessage[] = [];
+  #nextId = 0;
+  #timer: Timer | undefined;
+  #closed = false;
+
+  constructor(sink: WatchSink, unrequestedProgress: boolean, host: StreamHost) {
+    this.unrequestedProgress = unrequestedProgress;
+    this.#sink = sink;
+    this.#host = host;
+  }
+
+  /** Answers with `created` before any event. A refused watch also gets `canceled` (etcd-semantics 4.2). */
+  create(request: WatchCreate, mayRead?: WatchSelection["mayRead"]): void {
+    if (this.#closed) return;
+    const { key, rangeEnd, startRevision = 0, watchId = 0 } = request;
+    const span = spanOf(key.length === 0 ? Uint8Array.of(0) : key, rangeEnd);
+    let cancelReason: string | undefined;
+    if (startRevision < 0) cancelReason = REASON.compacted;
+    else if (!span.single && span.low >= span.high) cancelReason = REASON.emptyRange;
+    else if (watchId !== 0 && this.#cursors.has(watchId)) cancelReason = REASON.duplicateId;
+    if (cancelReason !== undefined) {
+      this.refuse(cancelReason);
+      return;
+    }
+    let id = watchId;
+    if (id === 0) {
+      while (this.#cursors.has(this.#nextId)) this.#nextId += 1;
+      id = this.#nextId++;
+    }
+    this.send(id, this.#host.revision(), { created: true });
+    // The sink may have ended the stream.
+    const cursor = this.#closed ? undefined : this.#host.create(request, id, mayRead);
+    if (cursor === undefined) return;
+    this.#cursors.set(id, cursor);
+    if (cursor.progressNotify) this.#timer ??= this.#host.every(() => this.#notify());
+  }
+
+  refuse(cancelReason: string): void {
+    this.send(-1, this.#host.revision(), { created: true, canceled: true, cancelReason });
+  }
+
+  /** Ends each watcher for which `reasonToEnd` returns a reason. Those that get only readable keys stay. */
+  keepOnly(reasonToEnd: (span: Span) => string | undefined): void {
+    for (const { id, selection } of [...this.#cursors.values()]) {
+      const reason = selection.mayRead === undefined ? reasonToEnd(selection.span) : undefined;
+      if (reason !== undefined) this.cancel(id, reason);
+    }
+  }
+
+  /** An unknown id gets no answer, as in etcd. */
+  cancel(id: number, cancelReason: string = ""): void {
+    const cursor = this.#cursors.get(id);
+    if (cursor === undefined) return;
+    this.#cursors.delete(id);
+    this.#waiting.delete(cursor);
+    this.#host.remove(cursor);
+    this.send(id, this.#host.revision(), { canceled: true, cancelReason });
+  }
+
+  /**
+   * Answers only if every watcher of the stream has seen everything. Otherwise the client asks again (etcd-semantics
+   * 4.7). With `asEtcd`, there is also no answer while a watcher starts in the future.
+   */
+  progress(asEtcd = false): void {
+    const revision = this.#host.progress();
+    if (revision === undefined || this.#cursors.size === 0 || !this.writable) return;
+    for (const cursor of this.#cursors.values()) if (!cursor.synced || (asEtcd && cursor.start > revision)) return;
+    this.send(-1, revision, {});
+  }
+
+  /** The sink accepts events again. */
+  resume(): void {
+    const waiting = this.#waiting;
+    this.#waiting = new Set();
+    for (const cursor of waiting) this.#host.enqueue(cursor);
+  }
+
+  close(): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#timer?.cancel();
+    for (const cursor of this.#cursors.values()) this.#host.remove(cursor);
+    this.#cursors.clear();
+    this.#waiting.clear();
+    this.#deferred = [];
+    this.#host.closed();
+  }
+
+  /** @internal */
+  get writable(): boolean {
+    return !this.#closed && this.#sink.writable;
+  }
+
+  /** @internal */
+  accepts({ id }: Cursor): boolean {
+    return this.writable && (this.#fragmenting ?? id) === id;
+  }
+
+  /** @internal */
+  cursors(): IterableIterator<Cursor> {
+    return this.#cursors.values();
+  }
+
+  /** @internal */
+  has(cursor: Cursor): boolean {
+    return this.#cursors.get(cursor.id) === cursor;
+  }
+
+  /** @internal */
+  wait(cursor: Cursor): void {
+    this.#waiting.add(cursor);
+  }
+
+  /** @internal */
+  send(watchId: number, revision: number, rest: Partial<WatchMessage>): void {
+    this.#send({
+      watchId,
+      revision,
+      created: rest.created ?? false,
+      canceled: rest.canceled ?? false,
+      compactRevision: rest.compactRevision ?? 0,
+      cancelReason: rest.cancelReason ?? "",
+      fragment: rest.fragment ?? false,
+      events: rest.events ?? NO_EVENTS,
+    });
+  }
+
+  #send(message: WatchMessage): void {
+    if (this.#closed) return;
+    const fragmenting = this.#fragmenting;
+    if (fragmenting !== undefined && fragmenting !== message.watchId) {
+      this.#deferred.push(message);
+      return;
+    }
+    if (message.fragment) this.#fragmenting = message.watchId;
+    this.#sink.send(message);
+    if (fragmenting === undefined || message.fragment) return;
+    this.#fragmenting = undefined;
+    for (const deferred of this.#deferred.splice(0)) this.#send(deferred);
+    this.resume();
+  }
+
+  #notify(): void {
+    const revision = this.#host.progress();
+    for (const cursor of this.#cursors.values()) {
+      if (!cursor.progressNotify) continue;
+      const isIdle = !cursor.hadEvents;
+      cursor.hadEvents = false;
+      if (!isIdle || revision === undefined || !cursor.synced || cursor.start > revision || !this.writable) continue;
+      cursor.sentRevision = revision;
+      this.send(cursor.id, revision, {});
+    }
+  }
+}

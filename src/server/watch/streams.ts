@@ -1,0 +1,300 @@
+/**
+ * The watch streams of this member. The hub finds the events. This file adds headers, limits the number of streams, and
+ * ends streams when the member stops or has no leader for long.
+ */
+import { StoreError } from "../../base/errors.ts";
+import { revision } from "../../base/ids.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Random } from "../../platform/random.ts";
+import type { ServedWatch, WatchOutlet, WatchStreamOptions } from "../../protocol/channel.ts";
+import { type Identity, unauthenticated } from "../../protocol/identity.ts";
+import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
+import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
+import type { Part } from "../../replica/observer.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { Machine } from "../../state-machine/state-machine.ts";
+import type { Logins } from "../auth/authenticator.ts";
+import type { Retention } from "../background/compactor.ts";
+import { WatchHub, type WatchSink } from "./hub.ts";
+import { WatchRights } from "./permissions.ts";
+
+/**
+ * After this many checks without a leader, the member ends all streams that require one. The checks are one election
+ * timeout apart. If streams ended sooner, thousands of clients would be refused again and again during each election.
+ */
+const LOOKS_WITHOUT_LEADER = 3;
+/** Unauthenticated callers get a sixteenth of the streams, and at most this many. They never get a watcher. */
+const UNAUTHENTICATED_STREAMS_MAX = 256;
+
+/**
+ * The retention is divided into this many periods. A watcher that got nothing for a whole period gets a progress
+ * notification at its end. So the revision at which a client would resume stays in the newer half of the history.
+ */
+const PERIODS_PER_RETENTION = 4;
+
+export interface WatchesOptions {
+  readonly replica: Replica;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly electionTimeoutMs: number;
+  readonly watchProgressIntervalMs?: number | undefined;
+  /** The history that automatic compaction keeps. `undefined` if it is off. */
+  readonly retention: Retention | undefined;
+  /** A larger message is split if the watcher asked for fragments. */
+  readonly maxMessageBytes: number;
+  /** The most watchers, and the most streams, of all connections together. */
+  readonly maxWatchers: number;
+  /** Sends the leaders of an election to a stream. */
+  readonly observe: (
+    name: Uint8Array,
+    outlet: WatchOutlet,
+    identity: Identity,
+  ) => Pick<ServedWatch, "resume" | "close">;
+  readonly logins: Logins;
+  /** How long a new watcher may wait for a right that this member has not applied yet. */
+  readonly requestTimeoutMs: number;
+}
+
+interface OpenStream {
+  readonly requireLeader: boolean;
+  /** Checks the rights of its watchers again. */
+  check(): void;
+  end(error: StoreError): void;
+}
+
+export class Watches implements Part {
+  readonly #o: WatchesOptions;
+  readonly #hub: WatchHub;
+  readonly #open = new Set<OpenStream>();
+  /** The open streams whose callers had no valid login when they opened them. */
+  readonly #unauthenticated = new Set<OpenStream>();
+  #timer: Timer | undefined;
+  /** All watchers of a change get the same header. */
+  #header: ResponseHeader | undefined;
+  #looks = 0;
+  /** When the current period began (`PERIODS_PER_RETENTION`). */
+  #period = { atMs: 0, revision: 0 };
+  /** The users' `permissions` when all watchers were last checked. Each change of users makes a new object. */
+  #version: object;
+  /** Streams that were refused or ended because there were too many streams, watchers or waiting requests. */
+  refused = 0;
+
+  constructor(options: WatchesOptions) {
+    this.#o = options;
+    this.#version = options.replica.machine.users.permissions;
+    const { replica, clock, random, watchProgressIntervalMs, maxMessageBytes } = options;
+    this.#hub = new WatchHub({
+      source: replica.machine,
+      clock,
+      random,
+      onFailure: (error) => replica.fail(error),
+      progressIntervalMs: watchProgressIntervalMs,
+      fragmentBytes: maxMessageBytes,
+    });
+  }
+
+  get streams(): number {
+    return this.#hub.streams;
+  }
+
+  get watchers(): number {
+    return this.#hub.watchers;
+  }
+
+  get slowWatchers(): number {
+    return this.#hub.slowWatchers;
+  }
+
+  start(): void {
+    const { clock, electionTimeoutMs, replica } = this.#o;
+    this.#period = { atMs: clock.now(), revision: replica.machine.revision };
+    this.#timer = clock.every(electionTimeoutMs, () => {
+      this.#look();
+      this.#notifyQuietWatchers();
+    });
+  }
+
+  applied(): void {
+    // First check the rights: a user who has lost one must not get the changes that follow.
+    if (this.#o.replica.machine.users.permissions !== this.#version) this.#checkAll();
+    this.#hub.published();
+  }
+
+  replaced(machine: Machine): void {
+    this.#hub.replace(machine);
+    this.#checkAll();
+  }
+
+  #checkAll(): void {
+    this.#version = this.#o.replica.machine.users.permissions;
+    for (const open of [...this.#open]) open.check();
+  }
+
+  /** If the stream is refused, `outlet.ended` gets the reason in a later turn. */
+  open(
+    outlet: WatchOutlet,
+    { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
+    identity: Identity,
+  ): ServedWatch {
+    const isAuthenticated = this.#o.logins.isAuthenticated(identity);
+    const refusal = this.#refusal(requireLeader, identity, isAuthenticated);
+    if (refusal !== undefined) {
+      this.#o.clock.defer(() => outlet.ended(refusal));
+      return { request() {}, resume() {}, close() {} };
+    }
+    const sink: WatchSink = {
+      get writable() {
+        return outlet.writable;
+      },
+      // Field by field: a spread costs more than all else here, and one change may go to thousands of watchers.
+      send: (update) =>
+        outlet.send({
+          header: this.#headerOf(update.revision),
+          watchId: update.watchId,
+          created: update.created,
+          canceled: update.canceled,
+          compactRevision: update.compactRevision,
+          cancelReason: update.cancelReason,
+          fragment: update.fragment,
+          events: update.events,
+        }),
+    };
+    // Without automatic compaction, a watch lasts as long as on etcd, and needs no response that etcd does not send.
+    const stream = this.#hub.open(sink, unrequestedProgress && this.#o.retention !== undefined);
+    const rights = new WatchRights(this.#o, identity, stream, asEtcd);
+    let observer: Pick<ServedWatch, "resume" | "close"> | undefined;
+    const close = (): void => {
+      this.#open.delete(open);
+      this.#unauthenticated.delete(open);
+      rights.close();
+      stream.close();
+      observer?.close();
+    };
+    const open: OpenStream = {
+      requireLeader,
+      check: () => {
+        const refusal = rights.check();
+        // A client with a password logs in again, reopens the watch and misses nothing.
+        if (refusal !== undefined) open.end(new StoreError("CONNECTION_LOST", { cause: refusal }));
+      },
+      end: (error) => {
+        if (!this.#open.has(open)) return;
+        close();
+        outlet.ended(error);
+      },
+    };
+    this.#open.add(open);
+    if (!isAuthenticated) this.#unauthenticated.add(open);
+    const take = (request: WatchRequest | ObserveRequest): void => {
+      if (request.kind === "cancel") stream.cancel(request.watchId);
+      else if (request.kind === "progress") stream.progress(asEtcd);
+      else if (request.kind === "create") {
+        if (this.#hub.watchers < this.#o.maxWatchers) rights.create(request);
+        else open.end(this.#tooMany());
+      } else if (request.kind === "observe" && observer === undefined) {
+        observer = this.#observe(request.name, outlet, identity, (error) => open.end(error));
+      } else open.end(new StoreError("INVALID_REQUEST"));
+    };
+    return {
+      request: (request) => {
+        if (!rights.inOrder(() => take(request))) open.end(this.#tooMany());
+      },
+      resume: () => {
+        stream.resume();
+        observer?.resume();
+      },
+      close,
+    };
+  }
+
+  #refusal(requireLeader: boolean, identity: Identity, isAuthenticated: boolean): StoreError | undefined {
+    const { replica, maxWatchers } = this.#o;
+    if (replica.isLearner) return new StoreError("NOT_SUPPORTED_FOR_LEARNER");
+    if (requireLeader && this.isWithoutLeader) return new StoreError("NO_LEADER");
+    if (!isAuthenticated && this.#unauthenticated.size >= Math.min(UNAUTHENTICATED_STREAMS_MAX, maxWatchers >> 4)) {
+      return unauthenticated(identity);
+    }
+    return this.#open.size >= maxWatchers ? this.#tooMany() : undefined;
+  }
+
+  #observe(
+    name: Uint8Array,
+    outlet: WatchOutlet,
+    identity: Identity,
+    ended: (error: StoreError) => void,
+  ): Pick<ServedWatch, "resume" | "close"> {
+    const to: WatchOutlet = {
+      get writable() {
+        return outlet.writable;
+      },
+      send: (response) => outlet.send(response),
+      ended,
+    };
+    return this.#o.observe(name, to, identity);
+  }
+
+  #headerOf(at: number): ResponseHeader {
+    const { id, machine } = this.#o.replica;
+    const { term } = machine.applied;
+    const last = this.#header;
+    if (last !== undefined && last.revision === at && last.raftTerm === term) return last;
+    this.#header = new Header(machine.clusterId, id, revision(at), term);
+    return this.#header;
+  }
+
+  failed(cause: StoreError): void {
+    this.end(new StoreError("STOPPED", { cause }));
+  }
+
+  /** The member shuts down. Clients get the newest revision first, so that they can stay away for a whole retention. */
+  shutDown(): void {
+    this.#hub.notifyBeforeStop();
+    this.end(new StoreError("STOPPED"));
+  }
+
+  /** The member stops. */
+  end(error: StoreError): void {
+    this.#timer?.cancel();
+    for (const open of [...this.#open]) open.end(error);
+    this.#hub.stop();
+  }
+
+  /** Ends like a killed process, without telling the clients. */
+  stop(): void {
+    this.#timer?.cancel();
+    this.#open.clear();
+    this.#hub.stop();
+  }
+
+  get #hasLeader(): boolean {
+    return this.#o.replica.soft.leader !== undefined;
+  }
+
+  get isWithoutLeader(): boolean {
+    return this.#looks >= LOOKS_WITHOUT_LEADER && !this.#hasLeader;
+  }
+
+  #tooMany(): StoreError {
+    this.refused += 1;
+    return new StoreError("TOO_MANY_REQUESTS");
+  }
+
+  #notifyQuietWatchers(): void {
+    const { clock, replica, retention } = this.#o;
+    if (retention === undefined) return;
+    const [began, now] = [this.#period, { atMs: clock.now(), revision: replica.machine.revision }];
+    const elapsed =
+      retention.mode === "periodic"
+        ? (now.atMs - began.atMs) / retention.ms
+        : (now.revision - began.revision) / retention.revisions;
+    if (elapsed < 1 / PERIODS_PER_RETENTION) return;
+    this.#period = now;
+    this.#hub.notifyBelow(began.revision);
+  }
+
+  #look(): void {
+    this.#looks = this.#hasLeader ? 0 : this.#looks + 1;
+    if (!this.isWithoutLeader) return;
+    for (const open of [...this.#open]) if (open.requireLeader) open.end(new StoreError("NO_LEADER"));
+  }
+}

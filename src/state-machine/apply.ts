@@ -1,0 +1,203 @@
+/**
+ * Applies each command to the state. Every member must get the same result, so there is no clock and no random number
+ * here. A refused command throws before anything has changed.
+ */
+import { StoreError } from "../base/errors.ts";
+import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
+import type { ResultRoom } from "../kv/result-limit.ts";
+import type { Store } from "../kv/store.ts";
+import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
+import { precheckPut, runDeleteRange, runTxn } from "../kv/txn.ts";
+import type { Lessor } from "../lease/lessor.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { addedBy } from "../protocol/request-table.ts";
+import type { DeleteRangeRequest } from "../protocol/requests.ts";
+import type { LeaseListResult, OpResult, Result } from "../protocol/responses.ts";
+import type { AlarmStore } from "./alarms.ts";
+import type { Users } from "./auth-store.ts";
+import type { ClientSessions } from "./client-sessions.ts";
+import type {
+  ClientExpireCommand,
+  Envelope,
+  LeaseCheckpointCommand,
+  LeaseRevokeCommand,
+  TxnCommand,
+} from "./command.ts";
+import type { MemberStore } from "./members.ts";
+
+export interface ApplyContext {
+  readonly store: Store;
+  readonly members: MemberStore;
+  readonly alarms: AlarmStore;
+  readonly lessor: Lessor;
+  readonly clientSessions: ClientSessions;
+  readonly users: Users;
+  readonly leaseExists: (id: LeaseId) => boolean;
+  readonly begin: (id: ClusterId, founders: readonly Member[]) => void;
+  readonly counts: OperationCounts;
+}
+
+/** Counted since this process opened the state. */
+export interface OperationCounts {
+  puts: number;
+  deletes: number;
+  txns: number;
+  ranges: number;
+  leasesGranted: number;
+  leasesRevoked: number;
+  leasesExpired: number;
+}
+
+/**
+ * Starts a command. Long commands return slices, and all others finish at once. If the result does not fit into `room`, a
+ * put leaves it out. A deletion or a transaction is applied, and then throws `RESULT_TOO_LARGE`.
+ */
+export function startCommand(
+  context: ApplyContext,
+  { command, user }: Envelope,
+  index: LogIndex,
+  term: Term,
+  room: ResultRoom,
+  budget: Budget,
+): { readonly result: Result } | { readonly slices: Slices<Result> } {
+  const { store, members, alarms, counts } = context;
+  // As in etcd, this check comes before those of the command (etcd-semantics 0.1).
+  if (alarms.noSpace && addedBy(command) > 0) throw new StoreError("NO_SPACE");
+  switch (command.kind) {
+    case "put": {
+      precheckPut(store, command, store.revision, context.leaseExists);
+      store.beginWrite();
+      const prevKv = store.put(command, room);
+      store.endWrite();
+      counts.puts += 1;
+      return { result: { kind: "put", revision: store.revision, prevKv } };
+    }
+    case "deleteRange":
+      return { slices: applyDeleteRange(context, command, budget, room) };
+    case "txn":
+      return { slices: applyTxn(context, command, budget, room) };
+    case "compact":
+      store.compact(command.revision);
+      return { result: { kind: "compact", revision: revision(store.revision) } };
+    case "leaseGrant": {
+      const { id, grantedTtl } = context.lessor.grant(command.id, command.ttl, user);
+      counts.leasesGranted += 1;
+      return { result: { kind: "leaseGrant", revision: store.revision, id, ttl: grantedTtl } };
+    }
+    case "leaseRevoke":
+      return { slices: applyLeaseRevoke(context, command, term, budget) };
+    case "leaseCheckpoint":
+      return { result: applyLeaseCheckpoint(context, command, term) };
+    case "alarm": {
+      // The member was removed after it had proposed this. Nobody would end its alarm.
+      const isGone = command.action === "activate" && members.removed.has(command.member);
+      return { result: { kind: "alarm", alarms: isGone ? [] : alarms.apply(command) } };
+    }
+    case "clientRegister": {
+      const { id: clientId = index } = command;
+      context.clientSessions.register(index, user, clientId);
+      return { result: { kind: "register", clientId } };
+    }
+    case "clusterBegin":
+      context.begin(command.id, command.members ?? []);
+      return { result: { kind: "members", members: members.list() } };
+    case "clientExpire":
+      applyClientExpire(context, command, term);
+      return { result: { kind: "members", members: members.list() } };
+    case "memberAdd":
+    case "memberRemove":
+    case "memberUpdate":
+    case "memberPromote":
+    case "memberPublish": {
+      const member = members.apply(command);
+      if (command.kind === "memberRemove") alarms.memberRemoved(command.id);
+      return { result: { kind: "members", member, members: members.list() } };
+    }
+    default:
+      context.users.apply(command);
+      return { result: { kind: "users", revision: store.revision } };
+  }
+}
+
+function* applyDeleteRange(
+  context: ApplyContext,
+  request: DeleteRangeRequest,
+  budget: Budget,
+  room: ResultRoom,
+): Slices<Result> {
+  const { store, counts } = context;
+  store.beginWrite();
+  const result = yield* runDeleteRange(store, request, budget, room);
+  store.endWrite();
+  counts.deletes += 1;
+  if (room.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+  return result;
+}
+
+function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, room: ResultRoom): Slices<Result> {
+  const { store, leaseExists, counts } = context;
+  store.beginWrite();
+  try {
+    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leaseExists, budget, room);
+    counts.txns += 1;
+    countResults(counts, result.results);
+    if (room.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+    return result;
+  } finally {
+    // A transaction whose result is too large throws, but it has changed the store.
+    store.endWrite();
+  }
+}
+
+/**
+ * Deletes all keys of a lease in one revision, in the order of their bytes, and then the lease. `lease.keys` has the
+ * numbers of the keys in the index. A key keeps its number while it exists, so they stay valid between slices.
+ */
+function* applyLeaseRevoke(
+  context: ApplyContext,
+  command: LeaseRevokeCommand,
+  term: Term,
+  budget: Budget,
+): Slices<Result> {
+  const { store, lessor, counts } = context;
+  const { id } = command;
+  const lease = lessor.lookup(id);
+  if (lease === undefined) throw new StoreError("LEASE_NOT_FOUND", { details: { leaseId: id } });
+  if (command.term !== undefined && command.term !== term) throw new StoreError("LEADER_CHANGED");
+  if (command.ifEmpty === true && lease.keys !== undefined) return { kind: "leaseRevoke", revision: store.revision };
+  const expired = command.term !== undefined;
+  const keys = yield* sortInSlices([...(lease.keys ?? [])], (a, b) => store.keys.compare(a, b), budget);
+  store.beginWrite();
+  for (const key of keys) {
+    store.delete(key, expired);
+    counts.deletes += 1;
+    budget.left -= 1;
+    if (budget.left <= 0) yield;
+  }
+  lessor.revoke(id);
+  counts.leasesRevoked += 1;
+  if (expired) counts.leasesExpired += 1;
+  store.endWrite();
+  return { kind: "leaseRevoke", revision: store.revision };
+}
+
+/** Returns the leases that still exist. */
+function applyLeaseCheckpoint({ lessor }: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
+  if (command.term !== term) throw new StoreError("LEADER_CHANGED");
+  const found = command.checkpoints.filter(({ id, remainingTtl }) => lessor.checkpoint(id, remainingTtl));
+  return { kind: "leaseList", leases: found.map(({ id }) => id) };
+}
+
+function applyClientExpire({ clientSessions }: ApplyContext, command: ClientExpireCommand, term: Term): void {
+  if (command.term !== term) throw new StoreError("LEADER_CHANGED");
+  for (const { id, lastSequence } of command.clients) clientSessions.expire(id, lastSequence);
+}
+
+function countResults(counts: OperationCounts, results: readonly OpResult[]): void {
+  for (const result of results) {
+    if (result.kind === "put") counts.puts += 1;
+    else if (result.kind === "deleteRange") counts.deletes += 1;
+    else if (result.kind === "range") counts.ranges += 1;
+    else countResults(counts, result.results);
+  }
+}

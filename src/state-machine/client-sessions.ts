@@ -1,0 +1,449 @@
+/**
+ * Client sessions make sure that a write is applied once, even if the client sends it twice (design section 7). A
+ * client numbers its writes. Its session keeps the result of each write until the client has acknowledged the result.
+ * A repeated write gets the kept result.
+ *
+ *    sequence   1 2 3 4 | 5 6 7 8 ...        lowest = 5: the writes below are acknowledged, and refused if repeated
+ *                       ^ lowest
+ *
+ * Sessions are replicated, and each flush stores them. Most results are acknowledged before the next flush, so they
+ * never reach the disk.
+ */
+import { StoreError } from "../base/errors.ts";
+import { revision } from "../base/ids.ts";
+import { NumberMap } from "../base/number-map.ts";
+import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
+import { decodeError, decodeResult, encodeError, encodeResult } from "../protocol/codec.ts";
+import type { Result } from "../protocol/responses.ts";
+import type { Envelope } from "./command.ts";
+import { type ClientRecord, clientKey, encodeClient, FORM, type Form, type OperationRecord } from "./records.ts";
+import { resultSize } from "./result-size.ts";
+import type { StateHash } from "./state-hash.ts";
+import type { StateStore } from "./state-store.ts";
+
+/** A client may have this many numbers in use, counted from its lowest unacknowledged write. */
+export const OPEN_MAX = 1_024;
+/** A longer result is not kept. A repeated write then learns only that it was applied, and at which revision. */
+export const RESULT_BYTES_MAX: number = 16 << 10;
+/**
+ * If no caller on this member waits for a result, the member builds the result only up to this size. A result that is
+ * cut for this reason is longer than `RESULT_BYTES_MAX`, so no member keeps it.
+ */
+export const BUILT_BYTES_MAX: number = 1 << 20;
+
+export interface ClientSessionLimits {
+  /** If kept results have more bytes than this, the oldest are dropped. Their writes still count as applied. */
+  readonly resultBytes: number;
+  /** Above this number of clients, the client that was silent for longest is forgotten. */
+  readonly clients: number;
+  /**
+   * The most writes to remember, for all clients together. Above this, the client that was silent for longest is
+   * forgotten.
+   */
+  readonly operations: number;
+}
+
+const LIMITS: ClientSessionLimits = { resultBytes: 64 << 20, clients: 65_536, operations: 1 << 20 };
+
+interface KeptOperation extends OperationRecord {
+  form: Form;
+  bytes: Uint8Array | undefined;
+  readonly client: ClientSession;
+  /** Neighbours in the list of results that may be dropped. */
+  older: KeptOperation | undefined;
+  newer: KeptOperation | undefined;
+}
+
+class ClientSession {
+  readonly id: number;
+  readonly user: number;
+  lastIndex: number;
+  lastPosition: number;
+  lastSequence: number;
+  lowest: number;
+  readonly operations: NumberMap<KeptOperation> = new NumberMap();
+  /** The stored record is out of date. */
+  isDirty = false;
+  /** Neighbours in the list of clients, ordered by how long they were silent. */
+  older: ClientSession | undefined = undefined;
+  newer: ClientSession | undefined = undefined;
+
+  constructor({ id, user, lastIndex, lastPosition, lastSequence, lowest }: Omit<ClientRecord, "operations">) {
+    this.id = id;
+    this.user = user;
+    this.lastIndex = lastIndex;
+    this.lastPosition = lastPosition;
+    this.lastSequence = lastSequence;
+    this.lowest = lowest;
+  }
+}
+
+/** A linked list whose links are fields of its members, the oldest first. */
+class Chain<T extends { older: T | undefined; newer: T | undefined }> {
+  oldest: T | undefined;
+  newest: T | undefined;
+
+  push(one: T): void {
+    one.older = this.newest;
+    one.newer = undefined;
+    if (this.newest === undefined) this.oldest = one;
+    else this.newest.newer = one;
+    this.newest = one;
+  }
+
+  remove(one: T): void {
+    if (one.older === undefined) this.oldest = one.newer;
+    else one.older.newer = one.newer;
+    if (one.newer === undefined) this.newest = one.older;
+    else one.newer.older = one.older;
+    one.older = undefined;
+    one.newer = undefined;
+  }
+}
+
+export interface ClientSessionMetrics {
+  readonly clients: number;
+  readonly operations: number;
+  readonly resultBytes: number;
+  /** Clients that registered since this process opened the state. */
+  readonly registrations: number;
+  /** Repeated writes that were recognized since this process opened the state. */
+  readonly hits: number;
+}
+
+export class LoadedClientSessions {
+  readonly clients: Map<number, ClientSession> = new Map();
+  readonly bySilence: Chain<ClientSession> = new Chain();
+  readonly results: Chain<KeptOperation> = new Chain();
+  operations = 0;
+  resultBytes = 0;
+}
+
+/** Works in slices, because 65,536 clients with a million writes take seconds. The records may have any order. */
+export function* loadClientSessions(records: readonly ClientRecord[], budget: Budget): Slices<LoadedClientSessions> {
+  const loaded = new LoadedClientSessions();
+  const results: KeptOperation[] = [];
+  // All members must forget clients in the same order. Requests may share an entry, so also compare their positions.
+  const bySilence = yield* sortInSlices(
+    [...records],
+    (a, b) => a.lastIndex - b.lastIndex || a.lastPosition - b.lastPosition,
+    budget,
+  );
+  for (const record of bySilence) {
+    const client = new ClientSession(record);
+    loaded.clients.set(client.id, client);
+    loaded.bySilence.push(client);
+    for (const each of record.operations) {
+      const operation: KeptOperation = { ...each, client, older: undefined, newer: undefined };
+      client.operations.set(each.sequence, operation);
+      if (operation.form === FORM.result) results.push(operation);
+    }
+    loaded.operations += record.operations.length;
+    budget.left -= 1 + record.operations.length;
+    if (budget.left <= 0) yield;
+  }
+  const byAge = yield* sortInSlices(results, (a, b) => a.index - b.index || a.position - b.position, budget);
+  for (const operation of byAge) {
+    loaded.results.push(operation);
+    loaded.resultBytes += operation.bytes!.length;
+    budget.left -= 1;
+    if (budget.left <= 0) yield;
+  }
+  return loaded;
+}
+
+/**
+ * When this many clients have changed, their records are written without waiting for the flush. This takes a few
+ * milliseconds.
+ */
+const DIRTY_MAX = 1_000;
+
+export class ClientSessions {
+  readonly #store: StateStore;
+  readonly #hash: StateHash;
+  readonly #limits: ClientSessionLimits;
+  readonly #clients: Map<number, ClientSession>;
+  readonly #bySilence: Chain<ClientSession>;
+  readonly #results: Chain<KeptOperation>;
+  #dirty: ClientSession[] = [];
+  #operations: number;
+  #resultBytes: number;
+  #registrations = 0;
+  #hits = 0;
+
+  constructor(
+    store: StateStore,
+    hash: StateHash,
+    loaded: LoadedClientSessions = new LoadedClientSessions(),
+    limits: ClientSessionLimits = LIMITS,
+  ) {
+    this.#store = store;
+    this.#hash = hash;
+    this.#limits = limits;
+    this.#clients = loaded.clients;
+    this.#bySilence = loaded.bySilence;
+    this.#results = loaded.results;
+    this.#operations = loaded.operations;
+    this.#resultBytes = loaded.resultBytes;
+  }
+
+  get metrics(): ClientSessionMetrics {
+    return {
+      clients: this.#clients.size,
+      operations: this.#operations,
+      resultBytes: this.#resultBytes,
+      registrations: this.#registrations,
+      hits: this.#hits,
+    };
+  }
+
+  /** The user that has registered the client. Undefined if there is no such client. */
+  userOf(clientId: number): number | undefined {
+    return this.#clients.get(clientId)?.user;
+  }
+
+  /** Undefined if there is no such client. */
+  record(clientId: number): ClientRecord | undefined {
+    const client = this.#clients.get(clientId);
+    return client === undefined ? undefined : recordOf(client);
+  }
+
+  /**
+   * Looks a write up, and changes nothing. Returns `undefined` for a new write. For a known write, returns its result,
+   * or throws its refusal or `RESULT_NOT_KEPT`.
+   *
+   * Throws `CLIENT_EXPIRED`, `SEQUENCE_SETTLED` or `TOO_MANY_OPEN_WRITES` if the write must not be applied.
+   */
+  known({ clientId, sequence, lowestUnacknowledged }: Envelope): Result | undefined {
+    const client = this.#clients.get(clientId);
+    if (client === undefined) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
+    const lowest = Math.max(client.lowest, lowestUnacknowledged);
+    if (sequence < lowest) throw new StoreError("SEQUENCE_SETTLED", { details: { clientId, sequence, lowest } });
+    const operation = client.operations.get(sequence);
+    if (operation !== undefined) return answerOf(operation);
+    if (sequence - lowest >= OPEN_MAX) {
+      throw new StoreError("TOO_MANY_OPEN_WRITES", { details: { clientId, sequence, lowest } });
+    }
+    return undefined;
+  }
+
+  /**
+   * Updates the session after a request. `fresh` is the result of a new write. It is undefined if `known` has answered
+   * or refused the request.
+   */
+  applied(envelope: Envelope, index: number, position: number, fresh: Ending | undefined): void {
+    const { clientId, sequence, lowestUnacknowledged } = envelope;
+    const client = this.#clients.get(clientId);
+    if (client === undefined) return;
+    client.lastIndex = index;
+    client.lastPosition = position;
+    if (this.#bySilence.newest !== client) {
+      this.#bySilence.remove(client);
+      this.#bySilence.push(client);
+    }
+    if (lowestUnacknowledged > client.lowest) this.#acknowledge(client, lowestUnacknowledged);
+    if (sequence > client.lastSequence) client.lastSequence = sequence;
+    const hash = this.#hash;
+    hash.number(clientId);
+    hash.number(sequence);
+    hash.number(client.lowest);
+    if (fresh !== undefined) {
+      const operation = operationOf(client, sequence, index, position, fresh);
+      client.operations.set(sequence, operation);
+      this.#operations += 1;
+      hash.word(operation.form);
+      if (operation.form === FORM.result && fresh.outcome.ok) {
+        this.#results.push(operation);
+        this.#resultBytes += operation.bytes!.length;
+        hash.word(resultSize(fresh.outcome.result));
+      }
+      this.#makeRoom();
+    } else if (client.operations.get(sequence) !== undefined) this.#hits += 1;
+    this.#touch(client);
+  }
+
+  register(index: number, user: number, id: number = index): void {
+    // The same command may come twice, if a message between members did.
+    if (this.#clients.has(id)) return;
+    const client = new ClientSession({
+      id,
+      user,
+      lastIndex: index,
+      lastPosition: 0,
+      lastSequence: 0,
+      lowest: 1,
+    });
+    this.#clients.set(id, client);
+    this.#bySilence.push(client);
+    this.#registrations += 1;
+    this.#hash.number(id);
+    this.#touch(client);
+    this.#makeRoom();
+  }
+
+  /** Forgets the client, unless it has written meanwhile. */
+  expire(clientId: number, lastSequence: number): void {
+    const client = this.#clients.get(clientId);
+    if (client?.lastSequence === lastSequence) this.#forget(client);
+  }
+
+  /** Clients without a write after the entry at `index`, the longest silent first. */
+  silentSince(index: number, limit: number): { readonly id: number; readonly lastSequence: number }[] {
+    const silent: { id: number; lastSequence: number }[] = [];
+    let client = this.#bySilence.oldest;
+    while (client !== undefined && client.lastIndex <= index && silent.length < limit) {
+      silent.push({ id: client.id, lastSequence: client.lastSequence });
+      client = client.newer;
+    }
+    return silent;
+  }
+
+  /** Call this before each flush. */
+  save(): void {
+    for (const client of this.#dirty) {
+      client.isDirty = false;
+      client.operations.trim();
+      if (this.#clients.get(client.id) === client)
+        this.#store.write(clientKey(client.id), encodeClient(recordOf(client)));
+    }
+    this.#dirty = [];
+  }
+
+  #makeRoom(): void {
+    while (this.#resultBytes > this.#limits.resultBytes) {
+      const operation = this.#results.oldest!;
+      this.#drop(operation);
+      operation.form = FORM.dropped;
+      operation.bytes = undefined;
+      this.#touch(operation.client);
+    }
+    // Never forget the newest client: it is the one that is writing.
+    while (this.#clients.size > this.#limits.clients || this.#operations > this.#limits.operations) {
+      const client = this.#bySilence.oldest!;
+      if (client === this.#bySilence.newest) return;
+      this.#forget(client);
+    }
+  }
+
+  #acknowledge(client: ClientSession, lowest: number): void {
+    const { operations } = client;
+    // A client may skip many numbers. Then visit its writes instead of all numbers, so that the loop stays short.
+    if (lowest - client.lowest <= 2 * operations.size) {
+      for (let sequence = client.lowest; sequence < lowest; sequence++) {
+        const operation = operations.get(sequence);
+        if (operation !== undefined) this.#settled(operation);
+      }
+    } else {
+      for (const operation of operations.values()) if (operation.sequence < lowest) this.#settled(operation);
+    }
+    client.lowest = lowest;
+  }
+
+  #settled(operation: KeptOperation): void {
+    operation.client.operations.delete(operation.sequence);
+    this.#operations -= 1;
+    if (operation.form === FORM.result) this.#drop(operation);
+  }
+
+  #drop(operation: KeptOperation): void {
+    this.#results.remove(operation);
+    this.#resultBytes -= operation.bytes!.length;
+  }
+
+  #forget(client: ClientSession): void {
+    this.#clients.delete(client.id);
+    this.#bySilence.remove(client);
+    for (const operation of client.operations.values()) if (operation.form === FORM.result) this.#drop(operation);
+    this.#operations -= client.operations.size;
+    this.#hash.number(client.id);
+    this.#store.delete(clientKey(client.id));
+  }
+
+  #touch(client: ClientSession): void {
+    if (client.isDirty) return;
+    client.isDirty = true;
+    this.#dirty.push(client);
+    // Write now, so that the flush finds little left to do.
+    if (this.#dirty.length >= DIRTY_MAX) this.save();
+  }
+}
+
+/** The result of a new write. */
+export interface Ending {
+  readonly outcome: { readonly ok: true; readonly result: Result } | { readonly ok: false; readonly error: StoreError };
+  /** The result is incomplete, because it grew too large. */
+  readonly isCut: boolean;
+  /** The revision of the store after the write. */
+  readonly revision: number;
+}
+
+function operationOf(
+  client: ClientSession,
+  sequence: number,
+  index: number,
+  position: number,
+  ending: Ending,
+): KeptOperation {
+  const { outcome, isCut, revision: at } = ending;
+  let form: Form = FORM.dropped;
+  let bytes: Uint8Array | undefined;
+  if (!outcome.ok) {
+    const { error } = outcome;
+    if (error.outcome !== "applied") {
+      form = FORM.refused;
+      bytes = new Uint8Array(encodeError(error));
+    }
+  } else if (outcome.result.kind === "put" && outcome.result.prevKv === undefined && !isCut) {
+    // All members must keep the same result. If this member has cut the result, `prevKv` may be missing only here. The
+    // other members then do not keep the result, because it is too long.
+    form = FORM.put;
+  } else if (!isCut && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
+    form = FORM.result;
+    // A copy, because the encoder reuses its buffer.
+    bytes = new Uint8Array(encodeResult(outcome.result));
+  }
+  return {
+    sequence,
+    index,
+    position,
+    form,
+    revision: form === FORM.refused ? 0 : at,
+    bytes,
+    client,
+    older: undefined,
+    newer: undefined,
+  };
+}
+
+function answerOf({ form, revision: at, bytes }: KeptOperation): Result {
+  switch (form) {
+    case FORM.put:
+      return { kind: "put", revision: revision(at) };
+    case FORM.result:
+      return decodeResult(bytes!);
+    case FORM.refused:
+      throw decodeError(bytes!);
+    case FORM.dropped:
+      throw new StoreError("RESULT_NOT_KEPT", { outcome: "applied", details: { revision: at } });
+  }
+}
+
+function recordOf({
+  id,
+  user,
+  lastIndex,
+  lastPosition,
+  lastSequence,
+  lowest,
+  operations,
+}: ClientSession): ClientRecord {
+  return {
+    id,
+    user,
+    lastIndex,
+    lastPosition,
+    lastSequence,
+    lowest,
+    operations: operations.values().sort((a, b) => a.sequence - b.sequence),
+  };
+}

@@ -1,0 +1,185 @@
+/** The commands in the log: the write requests of clients, and commands that members propose by themselves. */
+
+import type { ClusterId, LeaseId, MemberId, Term } from "../base/ids.ts";
+import { alarmAction, alarmType, cluster, memberInfo } from "../protocol/common-messages.ts";
+import { readPut } from "../protocol/fast-path.ts";
+import {
+  alarmed,
+  boolean,
+  bytes,
+  count,
+  type Field,
+  flag,
+  integer,
+  lease,
+  listOf,
+  Messages,
+  member,
+  optional,
+  term,
+  text,
+  tuple,
+} from "../protocol/fields.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { REQUESTS } from "../protocol/request-table.ts";
+import type { AlarmType, AuthRequest, OfKind, Request, TxnRequest } from "../protocol/requests.ts";
+
+/** Each of these commands is part of a Raft configuration change. The machine may still reject it (M6). */
+interface MembershipCommands {
+  memberAdd: {
+    id: MemberId;
+    name: string;
+    peerUrls: readonly string[];
+    clientUrls: readonly string[];
+    isLearner: boolean;
+  };
+  memberRemove: { id: MemberId };
+  memberUpdate: { id: MemberId; peerUrls: readonly string[] };
+  memberPromote: { id: MemberId };
+}
+
+interface UsersCommands {
+  /** The proposing member generates the key for tokens, because applying an entry must not use random numbers. */
+  authEnable: { signingKey: Uint8Array };
+  /** The proposing member hashes the password. Without a hash, the user has no password. */
+  userAdd: { name: string; hash?: string | undefined };
+  userChangePassword: { name: string; hash?: string | undefined };
+}
+
+/** The fields of each command that differs from its request, or that no client can send. */
+interface Commands extends MembershipCommands, UsersCommands {
+  /** After each start, a member records its name and its client addresses. */
+  memberPublish: { id: MemberId; name: string; clientUrls: readonly string[] };
+  /**
+   * The member that proposes the command chooses the id if the client gave none, and raises a TTL that is too short. So
+   * the effect of the entry does not depend on the options of the members that apply it. The TTL is in seconds.
+   */
+  leaseGrant: { id: LeaseId; ttl: number };
+  leaseRevoke: {
+    id: LeaseId;
+    /** The leader of this term found the lease expired. In an entry of another term, the command does nothing (B49). */
+    term?: Term | undefined;
+    /** Do nothing if there are keys on the lease. */
+    ifEmpty?: boolean | undefined;
+  };
+  /** The time that leases have left. In an entry of another term, the command does nothing. */
+  leaseCheckpoint: {
+    term: Term;
+    /** `remainingTtl` is in seconds. The full TTL undoes an earlier checkpoint. */
+    checkpoints: readonly { readonly id: LeaseId; readonly remainingTtl: number }[];
+  };
+  /** A member raises and releases its own alarms. An operator may do that for any member. */
+  alarm: { action: "activate" | "deactivate"; member: MemberId; alarm: AlarmType };
+  /**
+   * The client's id is random: if all members begin anew without data, clients of the old cluster may still write, and
+   * must not use the ids of new clients. Absent in entries of older builds, where it is the index of the entry.
+   */
+  clientRegister: { id?: number | undefined };
+  /**
+   * Gives the cluster its id. The first leader writes it into the first entry of the log. So all members agree on one
+   * id, and a cluster that begins again without data has another one. If the cluster has an id, the command does
+   * nothing.
+   */
+  clusterBegin: {
+    id: ClusterId;
+    /**
+     * The leader's list of the founders. Each founder begins with the list of its own options, which may spell an
+     * address differently. This list replaces them all. Absent in entries of older builds.
+     */
+    members?: readonly Member[] | undefined;
+  };
+  /** Removes clients that were silent for long. In an entry of another term, the command does nothing. */
+  clientExpire: {
+    term: Term;
+    /** A client stays if it has used a later sequence meanwhile. */
+    clients: readonly { readonly id: number; readonly lastSequence: number }[];
+  };
+}
+
+/** Requests that go into the log as they are. */
+export const AS_SENT = [
+  "put",
+  "deleteRange",
+  "txn",
+  "compact",
+  "authDisable",
+  "userDelete",
+  "userGrantRole",
+  "userRevokeRole",
+  "roleAdd",
+  "roleDelete",
+  "roleGrantPermission",
+  "roleRevokePermission",
+] as const;
+type AsSent = Extract<Request, { readonly kind: (typeof AS_SENT)[number] }>;
+
+export interface TxnCommand extends TxnRequest {
+  /**
+   * The most keys that the transaction may visit (kv/txn-keys.ts). The proposing member takes it from its own settings,
+   * so the settings of the members that apply the entry do not matter. Absent: no limit.
+   */
+  readonly maxKeys?: number | undefined;
+}
+
+export type Command = Exclude<AsSent, TxnRequest> | TxnCommand | OfKind<Commands>;
+export type MembershipCommand = OfKind<MembershipCommands>;
+export type UsersCommand = OfKind<UsersCommands> | Extract<AsSent, AuthRequest>;
+export type PublishCommand = OfKind<Commands, "memberPublish">;
+export type LeaseGrantCommand = OfKind<Commands, "leaseGrant">;
+export type LeaseRevokeCommand = OfKind<Commands, "leaseRevoke">;
+export type LeaseCheckpointCommand = OfKind<Commands, "leaseCheckpoint">;
+export type AlarmCommand = OfKind<Commands, "alarm">;
+export type ClientExpireCommand = OfKind<Commands, "clientExpire">;
+
+const asSent = Object.fromEntries(AS_SENT.map((kind) => [kind, REQUESTS.table[kind]])) as Pick<
+  typeof REQUESTS.table,
+  AsSent["kind"]
+>;
+const password = { name: text, hash: optional(text) };
+
+/**
+ * Each command's number and fields, as in protocol/request-table.ts. Numbers below 100 belong to requests. The numbers are on
+ * disk, so never change one.
+ */
+export const COMMANDS: Messages<Command> = new Messages<Command>("command", readPut, {
+  ...asSent,
+  txn: [asSent.txn[0], { ...asSent.txn[1], maxKeys: optional(count) }],
+  memberAdd: [100, { id: member, name: text, peerUrls: listOf(text), clientUrls: listOf(text), isLearner: boolean }],
+  memberRemove: [101, { id: member }],
+  memberUpdate: [102, { id: member, peerUrls: listOf(text) }],
+  memberPromote: [103, { id: member }],
+  memberPublish: [104, { id: member, name: text, clientUrls: listOf(text) }],
+  leaseGrant: [105, { id: lease, ttl: integer }],
+  leaseRevoke: [106, { id: lease, term: optional(term), ifEmpty: flag }],
+  leaseCheckpoint: [
+    107,
+    { term, checkpoints: listOf(tuple<{ id: LeaseId; remainingTtl: number }>({ id: lease, remainingTtl: integer })) },
+  ],
+  clientRegister: [108, { id: optional(count) }],
+  clientExpire: [
+    109,
+    { term, clients: listOf(tuple<{ id: number; lastSequence: number }>({ id: count, lastSequence: count })) },
+  ],
+  alarm: [110, { action: alarmAction as Field<AlarmCommand["action"]>, member: alarmed, alarm: alarmType }],
+  authEnable: [111, { signingKey: bytes }],
+  userAdd: [112, password],
+  userChangePassword: [113, password],
+  clusterBegin: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
+});
+
+/** A command with the call that waits for it, and with the client and user that sent it. */
+export interface Envelope {
+  /** The member at which a call waits for the command. */
+  readonly proposer: MemberId;
+  /** How often the proposer has started. */
+  readonly incarnation: number;
+  /** The proposer's number for the call. */
+  readonly ref: number;
+  /** 0: the write has no number, and may be applied more than once (design section 7). */
+  readonly clientId: number;
+  readonly sequence: number;
+  readonly lowestUnacknowledged: number;
+  /** The user that sent the command, `NOBODY` or `THE_MEMBER`. */
+  readonly user: number;
+  readonly command: Command;
+}

@@ -1,0 +1,202 @@
+/**
+ * The bytes of a log entry: one envelope, or a group of envelopes that were proposed together (docs/internals/decisions/0019). An
+ * envelope has a short head, and then the request as the client encoded it. Integers are big endian.
+ *
+ *    envelope   `ONE`: 1 byte | flags: 1 byte | proposer: 8 bytes | incarnation: 8 bytes | ref: 8 bytes
+ *               | if `HAS_CLIENT`: client id: 8 bytes | sequence: 8 bytes | lowest unacknowledged: 8 bytes
+ *               | if `HAS_USER`: user: 8 bytes
+ *               | request
+ *    group      `GROUP`: 1 byte | number of envelopes: 4 bytes | for each envelope, its length: 4 bytes | envelope
+ *
+ * The flag `BY_MEMBER` means that the member itself proposed the command.
+ *
+ * Decoding throws `FORMAT_TOO_NEW` if a later release may have written the entry, and `RangeError` if it is malformed.
+ * Keys and values are views of the entry's bytes.
+ */
+import { ByteReader, ByteWriter } from "../base/binary.ts";
+import { get32, put32 } from "../base/bytes.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
+import type { Slab } from "../base/slab.ts";
+import { encodeMessage } from "../protocol/codec.ts";
+import { NOBODY, THE_MEMBER } from "../protocol/identity.ts";
+import { MsgpackReader, UnknownError } from "../protocol/msgpack.ts";
+import type { RequestOp } from "../protocol/requests.ts";
+import type { Command, Envelope } from "./command.ts";
+import { COMMANDS } from "./command.ts";
+
+const ONE = 1;
+const GROUP = 2;
+const GROUP_HEAD_BYTES = 5;
+
+const HAS_CLIENT = 1;
+const HAS_USER = 2;
+const BY_MEMBER = 4;
+const HEAD_BYTES = 26;
+const CLIENT_BYTES = 24;
+const USER_BYTES = 8;
+
+/** The most requests in a group. */
+export const GROUP_REQUESTS_MAX = 2_048;
+/** The most bytes in a group. */
+export const GROUP_BYTES_MAX: number = 1 << 20;
+/** From this length on, an entry of its own costs less than a copy into a group. */
+const ALONE_BYTES = 16 << 10;
+
+/**
+ * Whether a command may share an entry with others. `bytes` is the length of its envelope. The callers of the other
+ * commands wait until the whole entry is applied. So the command must be quick, and write no more than its own length.
+ */
+export function mayShare(command: Command | RequestOp, bytes: number): boolean {
+  if (bytes >= ALONE_BYTES) return false;
+  switch (command.kind) {
+    case "range":
+      return command.rangeEnd === undefined;
+    case "put":
+      return command.ignoreValue !== true;
+    case "leaseGrant":
+      return true;
+    case "deleteRange":
+      return command.rangeEnd === undefined;
+    case "txn":
+      return (
+        command.compare.every(({ rangeEnd }) => rangeEnd === undefined) &&
+        command.success.every((op) => mayShare(op, bytes)) &&
+        command.failure.every((op) => mayShare(op, bytes))
+      );
+    default:
+      return false;
+  }
+}
+
+function headBytes(flags: number): number {
+  return HEAD_BYTES + (flags & HAS_CLIENT ? CLIENT_BYTES : 0) + (flags & HAS_USER ? USER_BYTES : 0);
+}
+
+/** `request`: the command as the client encoded it, if a client sent it. */
+export function encodeEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): Uint8Array {
+  const body = request ?? encodeMessage(COMMANDS, envelope.command);
+  const { clientId, user } = envelope;
+  const userFlag = user === NOBODY ? 0 : user === THE_MEMBER ? BY_MEMBER : HAS_USER;
+  const flags = (clientId === 0 ? 0 : HAS_CLIENT) | userFlag;
+  const head = headBytes(flags);
+  const data = slab === undefined ? new Uint8Array(head + body.length) : slab.cut(head + body.length);
+  const writer = new ByteWriter(data);
+  writer.u8(ONE);
+  writer.u8(flags);
+  writer.u64(envelope.proposer);
+  writer.counter(envelope.incarnation);
+  writer.counter(envelope.ref);
+  if (flags & HAS_CLIENT) {
+    writer.counter(envelope.clientId);
+    writer.counter(envelope.sequence);
+    writer.counter(envelope.lowestUnacknowledged);
+  }
+  if (flags & HAS_USER) writer.counter(envelope.user);
+  data.set(body, head);
+  return data;
+}
+
+/** An envelope, encoded and decoded. */
+export interface Sealed {
+  readonly data: Uint8Array;
+  readonly envelope: Envelope;
+}
+
+/**
+ * Encodes a command for the log, and decodes it again. The proposer applies the decoded command, as all other members
+ * do, even if the caller changes its request meanwhile. Throws `INVALID_REQUEST` for bytes that no member could decode.
+ */
+export function sealEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): Sealed {
+  try {
+    const data = encodeEnvelope(envelope, slab, request);
+    const command = readCommand(data);
+    // Only the command comes from the caller. The other fields are the member's own.
+    const { proposer, incarnation, ref, clientId, sequence, lowestUnacknowledged, user } = envelope;
+    return { data, envelope: { proposer, incarnation, ref, clientId, sequence, lowestUnacknowledged, user, command } };
+  } catch (error) {
+    throw malformedRequest(error);
+  }
+}
+
+function readCommand(data: Uint8Array): Command {
+  const reader = new MsgpackReader(data, headBytes(data[1]!), true);
+  const command = COMMANDS.read(reader);
+  reader.end();
+  return command;
+}
+
+export function decodeEnvelope(bytes: Uint8Array): Envelope {
+  const reader = new ByteReader(bytes);
+  const version = reader.u8();
+  if (version !== ONE) throw tooNew(`version ${version}`);
+  const flags = reader.u8();
+  if (flags > (HAS_CLIENT | BY_MEMBER)) throw new RangeError(`unknown flags: ${flags}`);
+  const hasClient = (flags & HAS_CLIENT) !== 0;
+  try {
+    return {
+      proposer: reader.member(),
+      incarnation: reader.counter(),
+      ref: reader.counter(),
+      clientId: hasClient ? reader.counter() : 0,
+      sequence: hasClient ? reader.counter() : 0,
+      lowestUnacknowledged: hasClient ? reader.counter() : 0,
+      user: flags & HAS_USER ? reader.counter() : flags & BY_MEMBER ? THE_MEMBER : NOBODY,
+      command: readCommand(bytes),
+    };
+  } catch (error) {
+    throw error instanceof UnknownError ? tooNew(error.message) : error;
+  }
+}
+
+function tooNew(what: string): StoreError {
+  return new StoreError("FORMAT_TOO_NEW", {
+    message: `quorate: this version cannot read an entry of the log: ${what}`,
+  });
+}
+
+/**
+ * The lease that an entry revokes. Returns `undefined` for other commands, without decoding them. Throws the errors of
+ * `decodeEntry`.
+ */
+export function revokedLease(data: Uint8Array): LeaseId | undefined {
+  // The command is an array: its length comes first, then the number of its kind.
+  const kind = headBytes(data[1]!) + 1;
+  if (data[0] !== ONE || data[kind] !== COMMANDS.numbers.leaseRevoke) return undefined;
+  const { command } = decodeEnvelope(data);
+  return command.kind === "leaseRevoke" ? command.id : undefined;
+}
+
+/** Use `slab` only for entries of the log. The log frees them in the order of writing, and so frees whole slabs. */
+export function encodeEntry(envelopes: readonly Uint8Array[], slab: Slab): Uint8Array {
+  const [only] = envelopes;
+  if (envelopes.length === 1) return slab.keep(only!);
+  let size = GROUP_HEAD_BYTES;
+  for (const { length } of envelopes) size += 4 + length;
+  const bytes = slab.cut(size);
+  bytes[0] = GROUP;
+  put32(bytes, 1, envelopes.length);
+  let at = GROUP_HEAD_BYTES;
+  for (const envelope of envelopes) {
+    put32(bytes, at, envelope.length);
+    bytes.set(envelope, at + 4);
+    at += 4 + envelope.length;
+  }
+  return bytes;
+}
+
+export function decodeEntry(data: Uint8Array): readonly Envelope[] {
+  if (data[0] !== GROUP) return [decodeEnvelope(data)];
+  const reader = new ByteReader(data, 1);
+  const envelopes: Envelope[] = [];
+  const count = reader.u32();
+  if (count < 2 || count > GROUP_REQUESTS_MAX) throw new RangeError(`a group of ${count} requests`);
+  while (envelopes.length < count) envelopes.push(decodeEnvelope(reader.bytes()));
+  reader.end();
+  return envelopes;
+}
+
+/** The number of requests in an entry, without decoding it. A configuration change has one, in its own format. */
+export function requestsIn({ kind, data }: { readonly kind: string; readonly data: Uint8Array }): number {
+  return kind === "normal" && data[0] === GROUP && data.length >= GROUP_HEAD_BYTES ? get32(data, 1) : 1;
+}

@@ -1,0 +1,611 @@
+/**
+ * How the state machine's records are encoded in the state database (docs/internals/file-format.md). Every value begins with the
+ * version of its format. Integers are big-endian.
+ */
+import { ByteReader, ByteWriter, encode } from "../base/binary.ts";
+import { copyBytes, EMPTY, get32, LONG_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import { alarmedId, type ClusterId, clusterId, type LeaseId, type MemberId, NO_LEASE, revision } from "../base/ids.ts";
+import { LongRecord, type RevisionRecord } from "../base/large-record.ts";
+import { Slab } from "../base/slab.ts";
+import type { Change } from "../kv/history.ts";
+import { type RecordStore, tombstoneOf } from "../kv/store.ts";
+import type { LeaseRecord, LeaseRecords, Lessor } from "../lease/lessor.ts";
+import type { MsgpackWriter, PackedKeyValue } from "../protocol/fast-path.ts";
+import type { KeyValue, Member } from "../protocol/key-value.ts";
+import type { AlarmType } from "../protocol/requests.ts";
+import type { Alarm } from "../protocol/responses.ts";
+import type { StateHash } from "./state-hash.ts";
+import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
+
+/** The high half of a revision record's first byte is the format, the low half has the flags below. */
+const REVISION_FORMAT = 0x10;
+const TOMBSTONE = 0x01;
+const HAS_LEASE = 0x02;
+/** Only for tombstones: the key's lease had expired. */
+const EXPIRED = 0x04;
+/** The bytes of a put's record besides its key, its value and its lease. */
+const PUT_HEAD_BYTES = 21;
+
+const MEMBER_FORMAT = 1;
+const LEASE_FORMAT = 1;
+const ALARM_FORMAT = 1;
+/** The number of an alarm on disk is its position, from 1: only append to this list. */
+const ALARM_TYPES: readonly AlarmType[] = ["nospace", "corrupt"];
+const META_FORMAT = 1;
+const CLIENT_FORMAT = 1;
+
+/** Written before each flush. */
+export const META_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 0);
+/**
+ * The revision up to which this member has removed compacted records. It differs between members, so it is not in
+ * `MachineMeta`.
+ */
+export const COMPACTED_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 1);
+
+/** The id of the cluster, from the first entry of its log. */
+export const CLUSTER_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 2);
+
+export interface MachineMeta {
+  /**
+   * The store's revision. The records do not always show it, because a compaction may have removed the newest one
+   * (B52).
+   */
+  readonly revision: number;
+  readonly compactRevision: number;
+  readonly hashA: number;
+  readonly hashB: number;
+}
+
+/** The part of a record that the key index holds. */
+export interface RecordHead {
+  /** A view of the record. */
+  readonly key: Uint8Array;
+  readonly main: number;
+  readonly sub: number;
+  /** 0 for a tombstone. */
+  readonly create: number;
+  /** 0 for a tombstone. */
+  readonly version: number;
+  readonly lease: LeaseId;
+}
+
+/**
+ * The record begins at `at`.
+ *
+ *    key         key space: 1 byte | main: 8 bytes | sub: 4 bytes
+ *    tombstone   format and flags: 1 byte | key length: 4 bytes | key
+ *    put         the same | create revision: 8 bytes | version: 8 bytes | [lease: 8 bytes] | value
+ */
+export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array {
+  const hasLease = kv.lease !== NO_LEASE;
+  const keyLength = kv.key.length;
+  const size = at + PUT_HEAD_BYTES + keyLength + (hasLease ? 8 : 0) + kv.value.length;
+  const bytes = slab === undefined ? new Uint8Array(size) : slab.cut(size);
+  bytes[at] = REVISION_FORMAT | (hasLease ? HAS_LEASE : 0);
+  put32(bytes, at + 1, keyLength);
+  bytes.set(kv.key, at + 5);
+  at += 5 + keyLength;
+  writeCounter(bytes, at, kv.createRevision);
+  writeCounter(bytes, at + 8, kv.version);
+  at += 16;
+  if (hasLease) {
+    viewOf(bytes).setBigInt64(at, kv.lease);
+    at += 8;
+  }
+  bytes.set(kv.value, at);
+  return bytes;
+}
+
+/** The record begins at `at`. */
+export function encodeTombstone(key: Uint8Array, expired: boolean = false, at: number = 0, slab?: Slab): Uint8Array {
+  const size = at + 5 + key.length;
+  const bytes = slab === undefined ? new Uint8Array(size) : slab.cut(size);
+  bytes[at] = REVISION_FORMAT | TOMBSTONE | (expired ? EXPIRED : 0);
+  put32(bytes, at + 1, key.length);
+  bytes.set(key, at + 5);
+  return bytes;
+}
+
+/**
+ * The record begins at `at`. Key and value are views of `record`. If the caller passes the key as `known`, the value is
+ * a copy.
+ */
+export function decodeRevision(main: number, record: RevisionRecord, at: number = 0, known?: Uint8Array): Change {
+  const isLong = record instanceof LongRecord;
+  const bytes = isLong ? record.head : record;
+  const end = endOfKey(bytes, at);
+  const key = known ?? bytes.subarray(at + 5, end);
+  const head = bytes[at]!;
+  if (head & TOMBSTONE) {
+    if (bytes.length !== end) throw malformed("a tombstone with a value");
+    return tombstoneOf(key, revision(main), (head & EXPIRED) !== 0);
+  }
+  const valueAt = valueAtOf(bytes, at, end);
+  const from = isLong ? record.value : record;
+  const start = isLong ? 0 : valueAt;
+  return {
+    key,
+    createRevision: revision(counterAt(bytes, end)),
+    modRevision: revision(main),
+    version: counterAt(bytes, end + 8),
+    value: known === undefined ? from.subarray(start) : copyBytes(from, start),
+    lease: leaseAt(bytes, end, valueAt),
+  };
+}
+
+/** The index at which the value begins. The key ends at `end`. */
+function valueAtOf(bytes: Uint8Array, at: number, end: number): number {
+  const valueAt = end + ((bytes[at]! & HAS_LEASE) === 0 ? 16 : 24);
+  if (valueAt > bytes.length) throw malformed("a record that ends early");
+  return valueAt;
+}
+
+function leaseAt(bytes: Uint8Array, end: number, valueAt: number): LeaseId {
+  return valueAt === end + 16 ? NO_LEASE : (viewOf(bytes).getBigInt64(end + 16) as LeaseId);
+}
+
+/** The record of a put. It begins after `HEADROOM` unused bytes. */
+export class PackedPut implements PackedKeyValue {
+  readonly #main: number;
+  readonly #record: RevisionRecord;
+
+  constructor(main: number, record: RevisionRecord) {
+    this.#main = main;
+    this.#record = record;
+  }
+
+  get length(): number {
+    return this.#record.length;
+  }
+
+  write(to: MsgpackWriter): void {
+    const record = this.#record;
+    const isLong = record instanceof LongRecord;
+    const bytes = isLong ? record.head : record;
+    const end = endOfKey(bytes, HEADROOM);
+    const valueAt = valueAtOf(bytes, HEADROOM, end);
+    const [create, version] = [counterAt(bytes, end), counterAt(bytes, end + 8)];
+    const lease = leaseAt(bytes, end, valueAt);
+    const value = isLong ? record.value : record;
+    to.keyValue(bytes, HEADROOM + 5, end, create, this.#main, version, value, isLong ? 0 : valueAt, lease);
+  }
+
+  unpack(): KeyValue {
+    return decodeRevision(this.#main, this.#record, HEADROOM);
+  }
+}
+
+/** Decodes everything but the value, which a member does not need when it opens its state. */
+export function decodeHead(recordKey: Uint8Array, bytes: Uint8Array): RecordHead {
+  if (recordKey.length !== 13) throw malformed("a revision of the wrong length");
+  const main = counterAt(recordKey, 1);
+  const sub = get32(recordKey, 9);
+  const end = endOfKey(bytes, 0);
+  const key = bytes.subarray(5, end);
+  if (bytes[0]! & TOMBSTONE) {
+    if (bytes.length !== end) throw malformed("a tombstone with a value");
+    return { key, main, sub, create: 0, version: 0, lease: NO_LEASE };
+  }
+  const hasLease = (bytes[0]! & HAS_LEASE) !== 0;
+  if (end + (hasLease ? 24 : 16) > bytes.length) throw malformed("a record that ends early");
+  const version = counterAt(bytes, end + 8);
+  if (version === 0) throw malformed("a version of 0");
+  const lease = hasLease ? (viewOf(bytes).getBigInt64(end + 16) as LeaseId) : NO_LEASE;
+  return { key, main, sub, create: counterAt(bytes, end), version, lease };
+}
+
+function endOfKey(bytes: Uint8Array, at: number): number {
+  if (bytes.length < at + 5) throw malformed("a record that ends early");
+  const head = bytes[at]!;
+  // An unknown flag may change the meaning of what follows, so treat it as an unknown format.
+  const known = head & TOMBSTONE ? TOMBSTONE | EXPIRED : HAS_LEASE;
+  if ((head & 0xf0) !== REVISION_FORMAT || (head & 0x0f & ~known) !== 0) throw tooNew("revision", head >> 4);
+  const end = at + 5 + get32(bytes, at + 1);
+  if (end > bytes.length) throw malformed("a record that ends early");
+  return end;
+}
+
+/** The store's records in the state. Each write changes the state hash, and puts the key on a lease or takes it off. */
+export class StateRecords implements RecordStore {
+  readonly #store: StateStore;
+  readonly #hash: StateHash;
+  readonly #lessor: Lessor;
+  /** Records are dropped from memory in the order in which they were written, so they can share large buffers. */
+  readonly #slab = new Slab();
+
+  constructor(store: StateStore, hash: StateHash, lessor: Lessor) {
+    this.#store = store;
+    this.#hash = hash;
+    this.#lessor = lessor;
+  }
+
+  read(main: number, sub: number): Change {
+    return decodeRevision(main, this.#record(main, sub), HEADROOM);
+  }
+
+  readOwn(main: number, sub: number, key: Uint8Array): Change {
+    return decodeRevision(main, this.#record(main, sub), HEADROOM, key);
+  }
+
+  readWithoutValue(main: number, sub: number): KeyValue {
+    const head = this.#store.readRevisionHead(main, sub);
+    if (head === undefined) throw missing(main, sub);
+    const kv = decodeRevision(main, head, HEADROOM);
+    return { ...kv, key: copyBytes(kv.key), value: EMPTY };
+  }
+
+  currentLease(key: number): LeaseId {
+    return this.#lessor.leaseOf(key);
+  }
+
+  pack(main: number, sub: number): PackedKeyValue {
+    return new PackedPut(main, this.#record(main, sub));
+  }
+
+  #record(main: number, sub: number): RevisionRecord {
+    const record = this.#store.readRevision(main, sub);
+    if (record === undefined) throw missing(main, sub);
+    return record;
+  }
+
+  /** Undefined if the record is missing. */
+  find(main: number, sub: number): Change | undefined {
+    const record = this.#store.readRevision(main, sub);
+    return record === undefined ? undefined : decodeRevision(main, record, HEADROOM);
+  }
+
+  put(key: number, kv: KeyValue, sub: number): RevisionRecord {
+    const { value } = kv;
+    const isLong = value.length >= LONG_VALUE;
+    const bytes = encodePut(isLong ? { ...kv, value: EMPTY } : kv, HEADROOM, this.#slab);
+    const record = isLong ? new LongRecord(bytes, value, this.#store.checksum(value)) : bytes;
+    this.#write(kv.modRevision, sub, record);
+    if (kv.lease !== NO_LEASE) this.#lessor.attach(key, kv.lease);
+    else this.#lessor.detach(key);
+    return record;
+  }
+
+  tombstone(key: number, name: Uint8Array, main: number, sub: number, expired: boolean): Uint8Array {
+    const record = encodeTombstone(name, expired, HEADROOM, this.#slab);
+    this.#write(main, sub, record);
+    this.#lessor.detach(key);
+    return record;
+  }
+
+  /** A copy, because the program that embeds this member may change the bytes. */
+  changeOf(main: number, record: RevisionRecord): Change {
+    return decodeRevision(main, record.slice(), HEADROOM);
+  }
+
+  contentBytes(bytes: number, isLeased: boolean): number {
+    return bytes - HEADROOM - PUT_HEAD_BYTES - (isLeased ? 8 : 0);
+  }
+
+  drop(main: number, sub: number, bytes: number): void {
+    this.#store.dropRevision(main, sub, bytes);
+  }
+
+  #write(main: number, sub: number, record: RevisionRecord): void {
+    this.#hash.number(main);
+    this.#hash.word(sub);
+    if (record instanceof LongRecord) {
+      this.#hash.bytes(record.head, HEADROOM);
+      this.#hash.word(record.crc);
+    } else this.#hash.bytes(record, HEADROOM);
+    this.#store.writeRevision(main, sub, record);
+  }
+}
+
+export function leaseKey(id: LeaseId): Uint8Array {
+  const key = new Uint8Array(9);
+  key[0] = KEY_SPACE.lease;
+  viewOf(key).setBigInt64(1, id);
+  return key;
+}
+
+/** version: 1 byte | granted TTL in seconds: 8 bytes | remaining TTL in seconds: 8 bytes | owner: 8 bytes */
+export function encodeLease({ grantedTtl, remainingTtl, owner }: Omit<LeaseRecord, "id">): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(25));
+  writer.u8(LEASE_FORMAT);
+  writer.counter(grantedTtl);
+  writer.counter(remainingTtl);
+  writer.counter(owner);
+  return writer.finish();
+}
+
+export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
+  return decode("lease", LEASE_FORMAT, bytes, (reader) => ({
+    id: idOf(key, (one) => one.lease()),
+    grantedTtl: reader.counter(),
+    remainingTtl: reader.counter(),
+    owner: reader.counter(),
+  }));
+}
+
+/** Each write and each deletion changes the state hash. */
+export class StateLeases implements LeaseRecords {
+  readonly #store: StateStore;
+  readonly #hash: StateHash;
+
+  constructor(store: StateStore, hash: StateHash) {
+    this.#store = store;
+    this.#hash = hash;
+  }
+
+  write(record: LeaseRecord): void {
+    const key = leaseKey(record.id);
+    const bytes = encodeLease(record);
+    this.#hash.bytes(key);
+    this.#hash.bytes(bytes);
+    this.#store.write(key, bytes);
+  }
+
+  delete(id: LeaseId): void {
+    const key = leaseKey(id);
+    this.#hash.bytes(key);
+    this.#hash.word(0);
+    this.#store.delete(key);
+  }
+}
+
+/** key space: 1 byte | member: 8 bytes | alarm: 1 byte */
+export function alarmKey({ member, alarm }: Alarm): Uint8Array {
+  const key = new Uint8Array(10);
+  key[0] = KEY_SPACE.alarm;
+  viewOf(key).setBigUint64(1, member);
+  key[9] = ALARM_TYPES.indexOf(alarm) + 1;
+  return key;
+}
+
+/** The value has only the format, because the key contains the whole alarm. */
+export function encodeAlarm(): Uint8Array {
+  return Uint8Array.of(ALARM_FORMAT);
+}
+
+export function decodeAlarm(key: Uint8Array, bytes: Uint8Array): Alarm {
+  return decode("alarm", ALARM_FORMAT, bytes, () => {
+    const id = new ByteReader(key, 1);
+    const member = alarmedId(id.u64());
+    const type = id.u8();
+    id.end();
+    const alarm = ALARM_TYPES[type - 1];
+    if (alarm === undefined) throw tooNew("alarm", type);
+    return { member, alarm };
+  });
+}
+
+/** How a client's write ended. The numbers are on disk: only append. */
+export const FORM = {
+  /** A put whose result is only its revision. */
+  put: 1,
+  result: 2,
+  /** The repeated write must get the same refusal. */
+  refused: 3,
+  /** The write was applied, but its result was too long or is no longer kept. */
+  dropped: 4,
+} as const;
+export type Form = (typeof FORM)[keyof typeof FORM];
+const FORMS: readonly (Form | undefined)[] = [undefined, FORM.put, FORM.result, FORM.refused, FORM.dropped];
+/** One write of a client, as the state stores it. */
+export interface OperationRecord {
+  readonly sequence: number;
+  /** The index of the applied entry. */
+  readonly index: number;
+  /** The position of the request within that entry. */
+  readonly position: number;
+  readonly form: Form;
+  /** 0 for a refusal. */
+  readonly revision: number;
+  /** Set for a result or a refusal. */
+  readonly bytes: Uint8Array | undefined;
+}
+
+export interface ClientRecord {
+  readonly id: number;
+  /** The number of the user that registered it. Results are for this user alone. */
+  readonly user: number;
+  /** The last entry with a request of this client. */
+  readonly lastIndex: number;
+  /** The position of the client's last request within that entry. */
+  readonly lastPosition: number;
+  /** The highest number of a write so far; 0 before the first write. */
+  readonly lastSequence: number;
+  /** The client has acknowledged the results of its writes below this number. */
+  readonly lowest: number;
+  /** By sequence, ascending. */
+  readonly operations: readonly OperationRecord[];
+}
+
+export function clientKey(id: number): Uint8Array {
+  const key = new Uint8Array(9);
+  key[0] = KEY_SPACE.clientSessions;
+  writeCounter(key, 1, id);
+  return key;
+}
+
+/** The length of the shortest encoded operation. */
+const OPERATION_BYTES = 27;
+
+/**
+ *    client      version: 1 byte | user: 8 bytes | last index: 8 bytes | last position: 2 bytes
+ *                | last sequence: 8 bytes | lowest: 8 bytes | number of operations: 4 bytes | operations
+ *    operation   sequence: 8 bytes | index: 8 bytes | position: 2 bytes | form: 1 byte | revision: 8 bytes
+ *                | for a result or a refusal, its length: 4 bytes | and its bytes
+ */
+export function encodeClient(client: ClientRecord): Uint8Array {
+  return encode(writeClient, client);
+}
+
+function writeClient(writer: ByteWriter, client: ClientRecord): void {
+  writer.u8(CLIENT_FORMAT);
+  writer.counter(client.user);
+  writer.counter(client.lastIndex);
+  writer.u16(client.lastPosition);
+  writer.counter(client.lastSequence);
+  writer.counter(client.lowest);
+  writer.u32(client.operations.length);
+  for (const { sequence, index, position, form, revision, bytes } of client.operations) {
+    writer.counter(sequence);
+    writer.counter(index);
+    writer.u16(position);
+    writer.u8(form);
+    writer.counter(revision);
+    if (bytes !== undefined) writer.bytes(bytes);
+  }
+}
+
+/** Copies what it needs of `bytes`. */
+export function decodeClient(key: Uint8Array, bytes: Uint8Array): ClientRecord {
+  return decode("client's", CLIENT_FORMAT, bytes, (reader) => ({
+    id: idOf(key, (one) => one.counter()),
+    user: reader.counter(),
+    lastIndex: reader.counter(),
+    lastPosition: reader.u16(),
+    lastSequence: reader.counter(),
+    lowest: reader.counter(),
+    operations: Array.from({ length: reader.count(OPERATION_BYTES) }, () => readOperation(reader)),
+  }));
+}
+
+function readOperation(reader: ByteReader): OperationRecord {
+  const [sequence, index, position] = [reader.counter(), reader.counter(), reader.u16()];
+  const form = reader.choice(FORMS, "form");
+  const revision = reader.counter();
+  const hasBytes = form === FORM.result || form === FORM.refused;
+  return { sequence, index, position, form, revision, bytes: hasBytes ? reader.bytes().slice() : undefined };
+}
+
+/** version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes */
+export function encodeMeta(meta: MachineMeta): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(25));
+  writer.u8(META_FORMAT);
+  writer.counter(meta.revision);
+  writer.counter(meta.compactRevision + 1);
+  writer.u32(meta.hashA);
+  writer.u32(meta.hashB);
+  return writer.finish();
+}
+
+export function decodeMeta(bytes: Uint8Array): MachineMeta {
+  return decode("machine", META_FORMAT, bytes, (reader) => ({
+    revision: reader.counter(),
+    compactRevision: reader.counter() - 1,
+    hashA: reader.u32(),
+    hashB: reader.u32(),
+  }));
+}
+
+/** version: 1 byte | compacted revision + 1: 8 bytes */
+export function encodeCompacted(compacted: number): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(9));
+  writer.u8(META_FORMAT);
+  writer.counter(compacted + 1);
+  return writer.finish();
+}
+
+export function decodeCompacted(bytes: Uint8Array): number {
+  return decode("compaction", META_FORMAT, bytes, (reader) => reader.counter() - 1);
+}
+
+/** version: 1 byte | id: 8 bytes */
+export function encodeCluster(id: ClusterId): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(9));
+  writer.u8(META_FORMAT);
+  writer.u64(id);
+  return writer.finish();
+}
+
+export function decodeCluster(bytes: Uint8Array): ClusterId {
+  return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
+}
+
+/** The id of a removed member may never be used again. */
+export type MemberRecord =
+  | { readonly kind: "member"; readonly member: Member }
+  | { readonly kind: "removed"; readonly id: MemberId };
+
+export function memberKey(id: MemberId): Uint8Array {
+  const key = new Uint8Array(9);
+  key[0] = KEY_SPACE.member;
+  viewOf(key).setBigUint64(1, id);
+  return key;
+}
+
+const MEMBER_KINDS = ["member", "learner", "removed"] as const;
+
+/**
+ *    version: 1 byte | kind: 1 byte | name | peer addresses | client addresses
+ *
+ * The record of a removed member ends after the kind.
+ */
+export function encodeMember(record: MemberRecord): Uint8Array {
+  return encode(writeMember, record);
+}
+
+function writeMember(writer: ByteWriter, record: MemberRecord): void {
+  writer.u8(MEMBER_FORMAT);
+  if (record.kind === "removed") {
+    writer.choice(MEMBER_KINDS, "removed");
+    return;
+  }
+  const { name, peerUrls, clientUrls, isLearner } = record.member;
+  writer.choice(MEMBER_KINDS, isLearner ? "learner" : "member");
+  writer.text(name);
+  writer.texts(peerUrls);
+  writer.texts(clientUrls);
+}
+
+export function decodeMember(key: Uint8Array, bytes: Uint8Array): MemberRecord {
+  return decode("member", MEMBER_FORMAT, bytes, (reader) => {
+    const id = idOf(key, (one) => one.member());
+    const kind = reader.choice(MEMBER_KINDS, "kind of member");
+    if (kind === "removed") return { kind, id };
+    const [name, peerUrls, clientUrls] = [reader.text(), reader.texts(), reader.texts()];
+    return { kind: "member", member: { id, name, peerUrls, clientUrls, isLearner: kind === "learner" } };
+  });
+}
+
+/** Without a `DataView`, because making one for each record would be slow. */
+function counterAt(bytes: Uint8Array, at: number): number {
+  const high = get32(bytes, at);
+  if (high > 0x1f_ffff) throw malformed("a counter out of range");
+  return high * 0x1_0000_0000 + get32(bytes, at + 4);
+}
+
+/** `what` names the record in errors. */
+export function decode<T>(what: string, format: number, bytes: Uint8Array, read: (reader: ByteReader) => T): T {
+  try {
+    const reader = new ByteReader(bytes);
+    const found = reader.u8();
+    if (found !== format) throw tooNew(what, found);
+    const value = read(reader);
+    reader.end();
+    return value;
+  } catch (cause) {
+    throw cause instanceof StoreError ? cause : malformed(`a ${what} record`, cause);
+  }
+}
+
+/** The id comes after the first byte of a record's key. */
+function idOf<T>(key: Uint8Array, read: (reader: ByteReader) => T): T {
+  const reader = new ByteReader(key, 1);
+  const id = read(reader);
+  reader.end();
+  return id;
+}
+
+function malformed(what: string, cause?: unknown): StoreError {
+  return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is damaged: ${what}`, cause });
+}
+
+function missing(main: number, sub: number): StoreError {
+  return malformed(`revision ${main}.${sub} is missing`);
+}
+
+function tooNew(what: string, format: number): StoreError {
+  return new StoreError("FORMAT_TOO_NEW", {
+    message: `quorate: a ${what} record has format ${format}, which this version does not know`,
+    details: { format },
+  });
+}

@@ -1,0 +1,723 @@
+/**
+ * The replicated state machine. Nothing else writes to the state. A write may take several steps. Between them, reads
+ * do not see its changes yet.
+ */
+import { fail } from "../base/assert.ts";
+import { type ErrorCode, StoreError } from "../base/errors.ts";
+import {
+  type ClusterId,
+  type LeaseId,
+  type LogIndex,
+  type MemberId,
+  NO_CLUSTER,
+  NO_LEASE,
+  type Revision,
+  type Term,
+} from "../base/ids.ts";
+import { level } from "../kv/children.ts";
+import { Compactor } from "../kv/compaction.ts";
+import { type HashCursor, hashKv, hashRevision } from "../kv/hash-kv.ts";
+import type { Change } from "../kv/history.ts";
+import { KeyIndex, NO_KEY } from "../kv/key-index.ts";
+import { ANSWER_BYTES_MAX, NOTHING, ResultRoom, UNBOUNDED } from "../kv/result-limit.ts";
+import { Store } from "../kv/store.ts";
+import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
+import { runTxn } from "../kv/txn.ts";
+import { Lessor, LessorLoader, LOADED_AT_ONCE, type LoadedLeases } from "../lease/lessor.ts";
+import { levelSpan } from "../protocol/folders.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { isOneKey } from "../protocol/range.ts";
+import type { LevelRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { Alarm, HashKvResult, LevelResult, RangeResult, Result, TxnResult } from "../protocol/responses.ts";
+import { Access } from "./access.ts";
+import { AlarmStore } from "./alarms.ts";
+import { type ApplyContext, type OperationCounts, startCommand } from "./apply.ts";
+import { decodeUsersRecord, type UsersRecord } from "./auth-records.ts";
+import { Users } from "./auth-store.ts";
+import {
+  BUILT_BYTES_MAX,
+  type ClientSessionLimits,
+  type ClientSessionMetrics,
+  ClientSessions,
+  type LoadedClientSessions,
+  loadClientSessions,
+} from "./client-sessions.ts";
+import type { Envelope } from "./command.ts";
+import { decodeEntry } from "./entry-codec.ts";
+import { MemberStore } from "./members.ts";
+import {
+  CLUSTER_KEY,
+  type ClientRecord,
+  COMPACTED_KEY,
+  decodeAlarm,
+  decodeClient,
+  decodeCluster,
+  decodeCompacted,
+  decodeHead,
+  decodeLease,
+  decodeMember,
+  decodeMeta,
+  encodeCluster,
+  encodeCompacted,
+  encodeMember,
+  encodeMeta,
+  type MachineMeta,
+  META_KEY,
+  type MemberRecord,
+  memberKey,
+  StateLeases,
+  StateRecords,
+} from "./records.ts";
+import { StateHash } from "./state-hash.ts";
+import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
+
+/** Memory for the newest changes, from which watches read. */
+const HISTORY_BYTES = 8 << 20;
+/** Memory for the results of one transaction. A single range has no limit. */
+const TXN_RESULT_BYTES = 32 << 20;
+
+/** Far more entries than are applied while members ask each other. */
+const MARKED_EVERY = 4_096;
+/** Revision 1, never compacted, nothing hashed. */
+const EMPTY_META: MachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
+
+export interface MachineOptions {
+  readonly store: StateStore;
+  /** The last entry that `store` contains. */
+  readonly applied: { readonly index: LogIndex; readonly term: Term };
+  /** Bytes that `Machine.history` may take. Default 8 MiB. */
+  readonly historyBytes?: number | undefined;
+  /** Only tests set these limits, because they must be the same on all members. */
+  readonly clientSessionLimits?: ClientSessionLimits | undefined;
+}
+
+export interface MachineEntry {
+  readonly index: LogIndex;
+  readonly term: Term;
+  /** Empty in the first entry of a leader. */
+  readonly data: Uint8Array;
+  /** The decoded `data`, if the proposer has it already. */
+  readonly envelopes?: readonly Envelope[] | undefined;
+  /**
+   * Whether a caller on this member waits for the result. Without a caller, only the results of numbered writes are
+   * built.
+   */
+  readonly wanted: (envelope: Envelope) => boolean;
+}
+
+/**
+ * All members agree whether a request was refused. An error with outcome "applied" is no refusal. Other members may
+ * have no such error, because only a member whose caller waits builds the whole result.
+ */
+export interface Applied {
+  readonly index: LogIndex;
+  readonly term: Term;
+  /** The place of the request within its entry, from 0. */
+  readonly position: number;
+  /** No other request of this entry follows. */
+  readonly isLast: boolean;
+  /** Undefined in an empty entry. */
+  readonly envelope: Envelope | undefined;
+  readonly outcome: { readonly ok: true; readonly result: Result } | { readonly ok: false; readonly error: StoreError };
+}
+
+/** `close` may be called at any time, and more than once. */
+export interface SlicedRead<R> {
+  /** Does about `budget` steps. Returns `undefined` if the read is not finished: call again. */
+  step(budget: number): R | undefined;
+  /** The steps that the last call of `step` took. */
+  readonly usedSteps: number;
+  /** The memory of the partial result. */
+  readonly heldBytes: number;
+  close(): void;
+}
+export type RangeRead = SlicedRead<RangeResult>;
+export type TxnRead = SlicedRead<TxnResult>;
+export interface HashKvRead extends SlicedRead<HashKvResult> {
+  readonly cursor: HashCursor;
+}
+
+export interface MachineMetrics extends Readonly<OperationCounts> {
+  /** Keys that exist now. */
+  readonly keys: number;
+  /** Memory that all keys take, deleted ones too until a compaction drops them. */
+  readonly keyBytes: number;
+  /** Leases that exist now. */
+  readonly leases: number;
+  readonly clientSessions: ClientSessionMetrics;
+}
+
+/** The records of the first members, from this member's options. The first entry of the log replaces them. */
+export function memberRecords(members: readonly Member[]): (readonly [key: Uint8Array, value: Uint8Array])[] {
+  return members.map((member) => [memberKey(member.id), encodeMember({ kind: "member", member })]);
+}
+
+/** Builds the machine from the records of a state, which must come in the order of their keys. */
+export class MachineLoader {
+  readonly #keys: KeyIndex;
+  #liveKeys = 0;
+  readonly #members: MemberRecord[] = [];
+  readonly #alarms: Alarm[] = [];
+  readonly #leases = new LessorLoader();
+  readonly #clients: ClientRecord[] = [];
+  readonly #users: UsersRecord[] = [];
+  #meta: MachineMeta = EMPTY_META;
+  #compacted = -1;
+  #clusterId: ClusterId = NO_CLUSTER;
+  #highest = 0;
+
+  /** `seed`: 8 random bytes for the hash table of keys. */
+  constructor(seed: Uint8Array) {
+    this.#keys = new KeyIndex(seed);
+  }
+
+  /**
+   * Takes one record, and copies what it needs. Ignores records of other parts of the state. Throws `STATE_CORRUPT` or
+   * `FORMAT_TOO_NEW`.
+   */
+  record(key: Uint8Array, value: Uint8Array): void {
+    switch (key[0]) {
+      case KEY_SPACE.revision: {
+        const { key: name, main, sub, create, version, lease } = decodeHead(key, value);
+        const keys = this.#keys;
+        let number = keys.find(name);
+        if (number === NO_KEY) number = keys.add(name);
+        else if (keys.isLive(number)) this.#liveKeys -= 1;
+        keys.append(number, main, sub, create, version, HEADROOM + value.length, lease !== NO_LEASE);
+        if (version !== 0) this.#liveKeys += 1;
+        if (main > this.#highest) this.#highest = main;
+        this.#leases.key(number, lease);
+        break;
+      }
+      case KEY_SPACE.lease:
+        this.#leases.lease(decodeLease(key, value));
+        break;
+      case KEY_SPACE.member:
+        this.#members.push(decodeMember(key, value));
+        break;
+      case KEY_SPACE.alarm:
+        this.#alarms.push(decodeAlarm(key, value));
+        break;
+      case KEY_SPACE.clientSessions:
+        this.#clients.push(decodeClient(key, value));
+        break;
+      case KEY_SPACE.users:
+        this.#users.push(decodeUsersRecord(key, value));
+        break;
+      case KEY_SPACE.machine:
+        if (key[1] === META_KEY[1]) this.#meta = decodeMeta(value);
+        else if (key[1] === COMPACTED_KEY[1]) this.#compacted = decodeCompacted(value);
+        else if (key[1] === CLUSTER_KEY[1]) this.#clusterId = decodeCluster(value);
+        break;
+    }
+  }
+
+  finish(options: MachineOptions): Machine {
+    return this.finishInSlices(options, { left: Infinity }).next().value as Machine;
+  }
+
+  /** Works in slices, because a million keys take seconds. */
+  *finishInSlices(options: MachineOptions, budget: Budget): Slices<Machine> {
+    const leases = yield* this.#joinLeases(budget);
+    const clientSessions = yield* loadClientSessions(this.#clients, budget);
+    if (this.#highest > this.#meta.revision) {
+      throw new StoreError("STATE_CORRUPT", {
+        message: `quorate: the state database is damaged: it has revision ${this.#highest}, but should end at ${this.#meta.revision}`,
+      });
+    }
+    return new Machine(options, {
+      keys: this.#keys,
+      liveKeys: this.#liveKeys,
+      leases,
+      meta: this.#meta,
+      compacted: this.#compacted,
+      clusterId: this.#clusterId,
+      members: this.#members,
+      alarms: this.#alarms,
+      clientSessions,
+      users: this.#users,
+    });
+  }
+
+  *#joinLeases(budget: Budget): Slices<LoadedLeases> {
+    const work = this.#leases.finishing();
+    for (;;) {
+      const { done, value } = work.next();
+      if (done === true) return value;
+      budget.left -= LOADED_AT_ONCE;
+      if (budget.left <= 0) yield;
+    }
+  }
+}
+
+/** The content of the state when it was opened. */
+interface LoadedState {
+  readonly keys: KeyIndex;
+  readonly liveKeys: number;
+  readonly leases: LoadedLeases;
+  readonly meta: MachineMeta;
+  readonly compacted: number;
+  readonly clusterId: ClusterId;
+  readonly members: readonly MemberRecord[];
+  readonly alarms: readonly Alarm[];
+  readonly clientSessions: LoadedClientSessions;
+  readonly users: readonly UsersRecord[];
+}
+
+export class Machine {
+  readonly #backend: StateStore;
+  readonly #records: StateRecords;
+  /** Watches use it too, but only read and pin revisions. */
+  readonly store: Store;
+  readonly #members: MemberStore;
+  readonly alarms: AlarmStore;
+  /** The `Lease` objects of the lessor also hold the leader's timers. */
+  readonly lessor: Lessor;
+  readonly clientSessions: ClientSessions;
+  readonly users: Users;
+  /** Who may do what, as of the last applied entry. */
+  readonly access: Access;
+  /**
+   * The id by which clients know the cluster. Each beginning of a cluster has its own, so clients notice when the data
+   * was thrown away. `NO_CLUSTER` until the first entry of the log is applied. Until then, no key can have changed.
+   */
+  clusterId: ClusterId;
+  readonly #compactor: Compactor;
+  readonly #hash: StateHash;
+  readonly #context: ApplyContext;
+  readonly #counts: OperationCounts = {
+    puts: 0,
+    deletes: 0,
+    txns: 0,
+    ranges: 0,
+    leasesGranted: 0,
+    leasesRevoked: 0,
+    leasesExpired: 0,
+  };
+  /** How many steps the command may still take in this turn. Each call of `step` refills the budget. */
+  readonly budget: Budget = { left: 0 };
+  #applied: { readonly index: LogIndex; readonly term: Term };
+  /** The state hash after the last applied entry. */
+  #hashA: number;
+  #hashB: number;
+  #current: MachineEntry | undefined;
+  /** The requests of the current entry. */
+  #envelopes: readonly Envelope[] = [];
+  /** The position of the request that is applied now. */
+  #position = 0;
+  #slices: Slices<Result> | undefined;
+  /** How large the result of the current request may be. */
+  #room: ResultRoom = NOTHING;
+  #isFresh = false;
+  /**
+   * The user may not run the request. The client's session does not record this refusal, so the client can log in and
+   * repeat the request.
+   */
+  #isDenied = false;
+
+  constructor(options: MachineOptions, loaded: LoadedState) {
+    const { meta } = loaded;
+    this.#backend = options.store;
+    this.#applied = options.applied;
+    this.#hash = new StateHash(meta.hashA, meta.hashB);
+    this.#hashA = meta.hashA;
+    this.#hashB = meta.hashB;
+    this.#members = new MemberStore(options.store, this.#hash);
+    for (const record of loaded.members) this.#members.load(record);
+    this.alarms = new AlarmStore(options.store, this.#hash);
+    for (const alarm of loaded.alarms) this.alarms.load(alarm);
+    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases.leases, loaded.leases.leaseOf);
+    this.clientSessions = new ClientSessions(
+      options.store,
+      this.#hash,
+      loaded.clientSessions,
+      options.clientSessionLimits,
+    );
+    this.#records = new StateRecords(options.store, this.#hash, this.lessor);
+    this.store = new Store(
+      this.#records,
+      {
+        keys: loaded.keys,
+        liveKeys: loaded.liveKeys,
+        revision: meta.revision,
+        compactRevision: meta.compactRevision,
+      },
+      options.historyBytes ?? HISTORY_BYTES,
+    );
+    this.users = new Users(options.store, this.#hash);
+    for (const record of loaded.users) this.users.load(record);
+    this.access = new Access(this.users, this.lessor, this.store.keys);
+    this.clusterId = loaded.clusterId;
+    this.#compactor = new Compactor(this.store, loaded.compacted, (revision) =>
+      options.store.write(COMPACTED_KEY, encodeCompacted(revision)),
+    );
+    this.#context = {
+      store: this.store,
+      members: this.#members,
+      alarms: this.alarms,
+      lessor: this.lessor,
+      clientSessions: this.clientSessions,
+      users: this.users,
+      leaseExists: (id) => this.lessor.lookup(id) !== undefined,
+      begin: (id, founders) => this.#begin(id, founders),
+      counts: this.#counts,
+    };
+  }
+
+  get applied(): { readonly index: LogIndex; readonly term: Term } {
+    return this.#applied;
+  }
+
+  get revision(): Revision {
+    return this.store.revision;
+  }
+
+  /** -1 until the first compaction. */
+  get compactRevision(): number {
+    return this.store.compactRevision;
+  }
+
+  /** The newest changes by revision, for watches. */
+  get history(): Store["history"] {
+    return this.store.history;
+  }
+
+  /** Undefined if the record is missing. Throws `STATE_CORRUPT` if it is damaged. */
+  find(main: number, sub: number): Change | undefined {
+    return this.#records.find(main, sub);
+  }
+
+  /** Not sorted. Do not call this while an entry is applied. */
+  leaseKeys(id: LeaseId): Uint8Array[] {
+    return this.lessor.keys(id).map((key) => this.store.keys.nameOf(key));
+  }
+
+  /** A hash of everything replicated up to `applied`: equal on all members that have applied the same entry. */
+  get stateHash(): string {
+    return new StateHash(this.#hashA, this.#hashB).toString();
+  }
+
+  /** `stateHash` after the last entry whose index is a multiple of 4,096, so that busy members can compare it too. */
+  marked: { readonly index: number; readonly hash: string } | undefined;
+
+  get metrics(): MachineMetrics {
+    const { liveKeys: keys, keyBytes } = this.store;
+    return { keys, keyBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
+  }
+
+  /** By id, ascending. */
+  members(): readonly Member[] {
+    return this.#members.list();
+  }
+
+  /** The ids of removed members. They may never be used again. */
+  get removedMembers(): ReadonlySet<MemberId> {
+    return this.#members.removed;
+  }
+
+  /**
+   * Begins the next entry, when the one before it is finished. The bytes of the entry must not change. Throws
+   * `FORMAT_TOO_NEW` if a newer release wrote it.
+   */
+  begin(entry: MachineEntry): void {
+    if (this.#current !== undefined) fail("machine-order", `entry ${entry.index} begins inside ${this.#current.index}`);
+    if (entry.index !== this.#applied.index + 1) {
+      fail("machine-order", `entry ${entry.index} comes after ${this.#applied.index}`);
+    }
+    this.#envelopes = entry.data.length === 0 ? [] : (entry.envelopes ?? decoded(entry));
+    this.#position = 0;
+    this.#current = entry;
+  }
+
+  /**
+   * Does about `budget` steps of one request. Returns `undefined` if the request is not finished: call again in a later
+   * turn of the event loop. The entry is finished when a result has `isLast`.
+   */
+  step(budget: number): Applied | undefined {
+    const entry = this.#current;
+    if (entry === undefined) fail("machine-order", "no entry has begun");
+    let result: Result | undefined;
+    let error: StoreError | undefined;
+    this.budget.left = budget;
+    try {
+      result = this.#work(budget);
+      if (result === undefined) return undefined;
+    } catch (thrown) {
+      // Any other error, such as a damaged record, must stop the member.
+      if (!(thrown instanceof StoreError) || !REFUSALS.has(thrown.code)) throw thrown;
+      error = thrown;
+    }
+    return this.#finish(entry, error === undefined ? { ok: true, result: result! } : { ok: false, error });
+  }
+
+  #work(budget: number): Result | undefined {
+    if (this.#slices === undefined) {
+      const envelope = this.#envelopes[this.#position];
+      if (envelope === undefined) return { kind: "members", members: this.#members.list() };
+      const { index, term, wanted } = this.#current!;
+      const denied = this.users.isOn ? this.access.refusal(envelope.user, envelope.command) : undefined;
+      if (denied !== undefined) {
+        this.#isDenied = true;
+        throw denied;
+      }
+      if (envelope.clientId !== 0) {
+        const { clientId, user } = envelope;
+        // Only the user that registered the client may use its session, or change it.
+        this.#isDenied = this.users.isOn && this.clientSessions.userOf(clientId) !== user;
+        if (this.#isDenied) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
+        const known = this.clientSessions.known(envelope);
+        if (known !== undefined) return known;
+        this.#isFresh = true;
+      }
+      this.#room = roomFor(envelope, wanted(envelope));
+      const started = startCommand(this.#context, envelope, index, term, this.#room, this.budget);
+      if ("result" in started) return started.result;
+      this.#slices = started.slices;
+    }
+    return runSlice(this.#slices, this.budget, budget);
+  }
+
+  #finish(entry: MachineEntry, outcome: Applied["outcome"]): Applied {
+    const { index, term } = entry;
+    const position = this.#position;
+    const envelope = this.#envelopes[position];
+    const isLast = position + 1 >= this.#envelopes.length;
+    const hash = this.#hash;
+    if (envelope !== undefined && envelope.clientId !== 0 && !this.#isDenied) {
+      const ending = { outcome, isCut: this.#room.exceeded, revision: this.store.revision };
+      this.clientSessions.applied(envelope, index, position, this.#isFresh ? ending : undefined);
+    }
+    // A refused request changes the hash too. So a member that missed the request has another hash.
+    hash.number(index);
+    hash.number(term);
+    // Position 0 is left out, so that an entry with one request has the same hash as in older releases.
+    if (position > 0) hash.word(position);
+    hash.number(this.store.compactRevision);
+    // An applied request counts as a success even if it has an error, because other members may not have this error.
+    hash.word(outcome.ok || outcome.error.outcome === "applied" ? 0 : 1);
+    this.#slices = undefined;
+    this.#room = NOTHING;
+    this.#isFresh = false;
+    this.#isDenied = false;
+    this.#position += 1;
+    if (isLast) {
+      this.#hashA = hash.a;
+      this.#hashB = hash.b;
+      this.#applied = { index, term };
+      this.#current = undefined;
+      this.#envelopes = [];
+      if (index % MARKED_EVERY === 0) this.marked = { index, hash: this.stateHash };
+    }
+    return { index, term, position, isLast, envelope, outcome };
+  }
+
+  /**
+   * Reads one key at once. Returns `undefined` if the request is for a range. Throws the errors of `startRange`. With
+   * `own` the result is a copy. Otherwise its bytes belong to the state, and must not be changed.
+   */
+  rangeOne(request: RangeRequest, own: boolean = false): RangeResult | undefined {
+    if (!isOneKey(request)) return undefined;
+    const store = this.store;
+    const current = store.revision;
+    const at = store.readRevision(request.revision, current);
+    this.#counts.ranges += 1;
+    return store.rangeOne(request, at, current, UNBOUNDED, own);
+  }
+
+  /**
+   * Begins to read a range. Its revision stays readable until the result or `close`. Throws `COMPACTED` (details:
+   * `compactRevision`) or `FUTURE_REVISION` at once. `step` throws `RESPONSE_TOO_LARGE`.
+   */
+  startRange(request: RangeRequest): RangeRead {
+    const store = this.store;
+    const current = store.revision;
+    const at = store.readRevision(request.revision, current);
+    this.#counts.ranges += 1;
+    const room = new ResultRoom(ANSWER_BYTES_MAX, true);
+    return read(store.pin(at), (budget) => whole(room, store.range(request, at, current, budget, room)), room);
+  }
+
+  /**
+   * Begins a read of the folders and keys below a prefix. Leaves out keys that the user may not read. Throws the errors
+   * of `startRange`.
+   */
+  startLevel(request: LevelRequest, user: number): SlicedRead<LevelResult> {
+    const store = this.store;
+    const current = store.revision;
+    const at = store.readRevision(request.revision, current);
+    this.#counts.ranges += 1;
+    const spans = this.access.readable(user, levelSpan(request));
+    return read(store.pin(at), (budget) => level(store, request, at, current, spans, budget));
+  }
+
+  /** Begins a read-only transaction at the current revision. `step` throws its errors. */
+  startTxnRead(request: TxnRequest): TxnRead {
+    const store = this.store;
+    const at = store.revision;
+    this.#counts.txns += 1;
+    const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
+    const { leaseExists } = this.#context;
+    const room = new ResultRoom(ANSWER_BYTES_MAX);
+    const start = (budget: Budget): Slices<TxnResult> =>
+      runTxn(store, request, { kind: "read", at }, leaseExists, budget, room);
+    return read(store.pin(lowest), (budget) => whole(room, start(budget)), room);
+  }
+
+  /**
+   * etcd's hash of the records up to a revision; 0 is the current one. Throws `COMPACTED` or `FUTURE_REVISION` at once.
+   */
+  startHashKv(revision: number): HashKvRead {
+    const store = this.store;
+    const at = hashRevision(store, revision);
+    const cursor: HashCursor = { next: undefined };
+    return Object.assign(
+      read(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)),
+      { cursor },
+    );
+  }
+
+  #begin(id: ClusterId, founders: readonly Member[]): void {
+    // An earlier leader may have begun the cluster, and lost its leadership before anybody knew that.
+    if (this.clusterId !== NO_CLUSTER) return;
+    this.clusterId = id;
+    const record = encodeCluster(id);
+    this.#backend.write(CLUSTER_KEY, record);
+    this.#hash.bytes(record);
+    this.#members.begin(founders);
+  }
+
+  /** Call this between two entries, before each flush. */
+  save(): void {
+    if (this.#current !== undefined) fail("machine-order", `saved inside entry ${this.#current.index}`);
+    this.clientSessions.save();
+    const { revision, compactRevision } = this.store;
+    this.#backend.write(META_KEY, encodeMeta({ revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB }));
+  }
+
+  /** There are compacted records to remove. */
+  get compactionPending(): boolean {
+    return this.#compactor.pending;
+  }
+
+  /**
+   * Removes compacted records for about `budget` steps. Returns true when none are left. Records that a read still
+   * needs stay until the read has ended.
+   */
+  compactStep(budget: number): boolean {
+    return this.#compactor.step(budget);
+  }
+}
+
+/** The errors with which a command may end. Any other error while an entry is applied stops the member. */
+export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  "COMPACTED",
+  "FUTURE_REVISION",
+  "LEASE_NOT_FOUND",
+  "LEASE_EXISTS",
+  "LEASE_TTL_TOO_LARGE",
+  "LEADER_CHANGED",
+  "KEY_NOT_FOUND",
+  "TOO_MANY_KEYS",
+  "MEMBER_NOT_FOUND",
+  "MEMBER_EXISTS",
+  "PEER_URL_EXISTS",
+  "TOO_MANY_LEARNERS",
+  "MEMBER_NOT_LEARNER",
+  "RESULT_TOO_LARGE",
+  "NO_SPACE",
+  "CLIENT_EXPIRED",
+  "SEQUENCE_SETTLED",
+  "TOO_MANY_OPEN_WRITES",
+  "RESULT_NOT_KEPT",
+  "UNAUTHENTICATED",
+  "PERMISSION_DENIED",
+  "ROOT_USER_MISSING",
+  "ROOT_ROLE_MISSING",
+  "USER_NOT_FOUND",
+  "USER_EXISTS",
+  "ROLE_NOT_FOUND",
+  "ROLE_EXISTS",
+  "ROLE_NOT_GRANTED",
+  "PERMISSION_NOT_GRANTED",
+  "INVALID_AUTH_MANAGEMENT",
+]);
+
+/**
+ * How large the result of a request may be on this member. Every member builds the result of a numbered write, because
+ * the client may repeat the write at any member.
+ */
+function roomFor({ clientId, command }: Envelope, wanted: boolean): ResultRoom {
+  if (wanted && command.kind === "txn") return new ResultRoom(TXN_RESULT_BYTES);
+  if (wanted) return command.kind === "deleteRange" ? new ResultRoom(ANSWER_BYTES_MAX, true) : UNBOUNDED;
+  return clientId === 0 ? NOTHING : new ResultRoom(BUILT_BYTES_MAX);
+}
+
+/** If a committed entry cannot be read, the member must stop: without it, this member would differ from the others. */
+function decoded(entry: MachineEntry): readonly Envelope[] {
+  try {
+    return decodeEntry(entry.data);
+  } catch (cause) {
+    if (!(cause instanceof RangeError)) throw cause;
+    throw new StoreError("INTERNAL", {
+      outcome: "unknown",
+      message: `quorate: entry ${entry.index} of the log cannot be decoded: ${cause.message}`,
+      cause,
+    });
+  }
+}
+
+function lowestRevision(txn: TxnRequest, current: number): number {
+  let lowest = current;
+  const look = (ops: readonly RequestOp[]): void => {
+    for (const op of ops) {
+      if (op.kind === "txn") {
+        look(op.success);
+        look(op.failure);
+      } else if (op.kind === "range" && op.revision !== undefined && op.revision > 0 && op.revision < lowest) {
+        lowest = op.revision;
+      }
+    }
+  };
+  look(txn.success);
+  look(txn.failure);
+  return lowest;
+}
+
+/** Throws `RESPONSE_TOO_LARGE` instead of an answer that would break the caller's connection, or fill the memory. */
+function* whole<R>(room: ResultRoom, slices: Slices<R>): Slices<R> {
+  const result = yield* slices;
+  if (!room.exceeded) return result;
+  throw new StoreError("RESPONSE_TOO_LARGE", {
+    message: `quorate: the answer is larger than ${ANSWER_BYTES_MAX >>> 20} MiB, the most that a member sends`,
+  });
+}
+
+function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>, room?: ResultRoom): SlicedRead<R> {
+  const budget: Budget = { left: 0 };
+  const slices = start(budget);
+  let open = true;
+  const close = (): void => {
+    if (!open) return;
+    open = false;
+    unpin();
+  };
+  const sliced = {
+    usedSteps: 0,
+    heldBytes: 0,
+    step(steps: number): R | undefined {
+      if (!open) fail("machine-read", "the read is closed");
+      try {
+        const result = runSlice(slices, budget, steps);
+        sliced.usedSteps = Math.max(1, steps - budget.left);
+        sliced.heldBytes = room?.heldBytes ?? 0;
+        if (result !== undefined) close();
+        return result;
+      } catch (error) {
+        close();
+        throw error;
+      }
+    },
+    close,
+  };
+  return sliced;
+}

@@ -1,0 +1,481 @@
+/**
+ * Stores long values only once: the log has them already, so the state refers to their places there
+ * (docs/internals/decisions/0026). An example, the first put of a new member, with a value of 64 KiB:
+ *
+ *     wal/1, record 5      [ put "a" ... | the value ... ]
+ *                                        ^ byte 161
+ *     state, revision 2    [ "a" ... | wal/1, record 5, byte 161, 65,536 bytes, checksum ]
+ *
+ * A segment of the log stays as long as the state uses a value in it, even if the log no longer needs it. When dead
+ * values take more space than those in use, the next flush copies the values in use out of one segment:
+ *
+ *     MiB    in use   dead
+ *     wal/5       4     12
+ *     wal/6       2     14   26 are dead, 14 in use: copy these 2 to values/2, then remove wal/6
+ *     wal/7       8      -   the log still needs this segment
+ *
+ * Nothing is ever changed in place, so after a crash at any step each reference finds its value. `values/` also gets
+ * long values that the log does not have.
+ */
+import { EMPTY, equalBytes, get32, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import type { Checksum } from "../platform/checksum.ts";
+import type { Database, DatabaseLog, DatabaseWriter, Disk } from "../platform/disk.ts";
+import type { Logger } from "../platform/log.ts";
+import { recordKey } from "./wal-record.ts";
+import { type FoundSegment, removeSegment, type SegmentKeeper } from "./wal-segments.ts";
+
+/** Values up to `ALONE_BYTES` share records of up to this size. Few records are cheaper to write and to read. */
+const CHUNK_BYTES = 256 << 10;
+/** A value that is longer than this has a record of its own. */
+const ALONE_BYTES: number = CHUNK_BYTES / 16;
+/** LevelDB's write buffer, as a multiple of a segment's size. It is so large that LevelDB never makes a table. */
+const BUFFER_SEGMENTS = 8;
+const VALUES = "values";
+const WAL = "wal";
+/** Added to the number of a segment of the log. Lower numbers are segments in `values/`. */
+const OF_LOG = 0x8000_0000;
+const SEGMENT = /^\d+$/;
+
+const pathOf = (name: number): string => (name < OF_LOG ? `${VALUES}/${name}` : `${WAL}/${name - OF_LOG}`);
+
+/** Where a value is, and its checksum. */
+export interface ValuePointer {
+  readonly segment: number;
+  /** The number of the record. */
+  readonly record: number;
+  /** The position of the value in the record. */
+  readonly at: number;
+  readonly length: number;
+  readonly crc: number;
+}
+
+export const POINTER_BYTES = 24;
+
+export function putPointer(bytes: Uint8Array, at: number, pointer: ValuePointer): void {
+  put32(bytes, at, pointer.segment);
+  writeCounter(bytes, at + 4, pointer.record);
+  put32(bytes, at + 12, pointer.at);
+  put32(bytes, at + 16, pointer.length);
+  put32(bytes, at + 20, pointer.crc);
+}
+
+/** Reads the pointer that `bytes` end with. */
+export function pointerIn(bytes: Uint8Array): ValuePointer {
+  const at = bytes.length - POINTER_BYTES;
+  return {
+    segment: get32(bytes, at),
+    record: readCounter(viewOf(bytes), at + 4),
+    at: get32(bytes, at + 12),
+    length: get32(bytes, at + 16),
+    crc: get32(bytes, at + 20),
+  };
+}
+
+/** The place of an entry in the log. In memory, the entry is at `from` to `end` of a buffer. */
+interface Logged extends Pick<ValuePointer, "segment" | "record" | "at"> {
+  readonly from: number;
+  readonly end: number;
+}
+
+type Source = Pick<DatabaseLog, "getSync" | "rest">;
+
+export interface ValueSegment {
+  readonly name: number;
+  /** `undefined` if the segment is damaged. Then no value of it may be in use. */
+  source: Source | undefined;
+  /** Set if `Values` must close it. */
+  database: Database | undefined;
+  /** The log still writes to this segment, or needs its records. */
+  isNeeded: boolean;
+  /**
+   * A start has opened this segment, so LevelDB has written it again as tables. Each read then copies a whole record.
+   */
+  readonly hasTables: boolean;
+  /** The log has written a long value to this segment. */
+  hasValues: boolean;
+  bytes: number;
+  /** The bytes of the values that the state refers to. */
+  living: number;
+  /** All these values belong to revisions from `first` to `last`. */
+  first: number;
+  last: number;
+}
+
+interface CurrentSegment {
+  readonly segment: ValueSegment;
+  readonly database: Database;
+  records: number;
+}
+
+export interface ValuesOptions {
+  readonly disk: Disk;
+  readonly checksum: Checksum;
+  readonly segmentBytes: number;
+  /** Gets a warning when a segment cannot be removed. */
+  readonly log?: Logger | undefined;
+}
+
+export class Values implements SegmentKeeper {
+  readonly #o: ValuesOptions;
+  readonly #segments: Map<number, ValueSegment>;
+  /** For each buffer in memory: where the log has the entries in it, ascending by `from`. */
+  readonly #logged = new WeakMap<ArrayBufferLike, Logged[]>();
+  /** The records that recovery has read, until their values have moved. They share their memory with the entries. */
+  #recovered: ReadonlyMap<number, Uint8Array>;
+  /** True once the values in use are counted. Until then no segment may be removed. */
+  #isCounted = false;
+  #next: number;
+  #current: CurrentSegment | undefined;
+  #writer: DatabaseWriter | undefined;
+  #chunk: Uint8Array = new Uint8Array(0);
+  #filled = 0;
+  #removing: Promise<void> = Promise.resolve();
+  /** The log whose file is open now. It stays open, because the next read is often from the same file. */
+  #reading: Source | undefined;
+
+  private constructor(
+    options: ValuesOptions,
+    found: readonly ValueSegment[],
+    recovered: ReadonlyMap<number, Uint8Array>,
+  ) {
+    this.#o = options;
+    this.#recovered = recovered;
+    this.#segments = new Map(found.map((segment) => [segment.name, segment]));
+    this.#next = Math.max(0, ...found.map(({ name }) => name % OF_LOG)) + 1;
+  }
+
+  /** `log` has the segments that recovery has opened, and `records` the records that it has read from them. */
+  static async open(
+    options: ValuesOptions,
+    log: readonly FoundSegment[],
+    records: ReadonlyMap<number, Uint8Array> = new Map(),
+  ): Promise<Values> {
+    const { disk } = options;
+    const found: ValueSegment[] = log.map(({ name, database, bytes }) => ({
+      ...emptySegment(name + OF_LOG),
+      source: readerOf(database),
+      bytes,
+      isNeeded: true,
+      hasTables: true,
+    }));
+    try {
+      for (const name of await disk.list(VALUES)) {
+        if (SEGMENT.test(name)) found.push(await openSegment(disk, Number(name)));
+        else await disk.remove(`${VALUES}/${name}`);
+      }
+      for (const name of await disk.list(WAL)) {
+        const isOlder = SEGMENT.test(name) && Number(name) < log[0]!.name;
+        if (isOlder) found.push(await openSegment(disk, Number(name) + OF_LOG));
+      }
+    } catch (error) {
+      await Promise.allSettled(found.map(({ database }) => database?.close()));
+      throw error;
+    }
+    return new Values(options, found, records);
+  }
+
+  // --- the segments of the log ---
+
+  began(name: number, database: Database): void {
+    const segment: ValueSegment = { ...emptySegment(name + OF_LOG), source: readerOf(database), isNeeded: true };
+    this.#segments.set(segment.name, segment);
+    this.#o.disk.openLog(pathOf(segment.name)).then(
+      (log) => {
+        segment.source = log ?? segment.source;
+      },
+      () => {}, // the database can be read too
+    );
+  }
+
+  async filled(name: number, bytes: number): Promise<boolean> {
+    const segment = this.#segments.get(name + OF_LOG)!;
+    segment.bytes = bytes;
+    // Nobody will read from a segment without long values, so save the search for its records.
+    if (!segment.hasValues && !segment.hasTables) return true;
+    const log = await this.#o.disk.openLog(pathOf(segment.name)).catch(() => undefined);
+    segment.source = log ?? segment.source;
+    return log !== undefined;
+  }
+
+  released(name: number, database: Database | undefined): boolean {
+    const segment = this.#segments.get(name + OF_LOG);
+    // The log has tried before to remove this segment.
+    if (segment === undefined) return true;
+    if (this.#isCounted && segment.last < 0) {
+      this.#segments.delete(segment.name);
+      return true;
+    }
+    segment.isNeeded = false;
+    segment.database = database;
+    return false;
+  }
+
+  /** The log has written an entry: its bytes begin at `at` in that record. */
+  logged(entry: Uint8Array, segment: number, record: number, at: number): void {
+    const from = entry.byteOffset;
+    const one = { segment: segment + OF_LOG, record, at, from, end: from + entry.length };
+    const others = this.#logged.get(entry.buffer);
+    if (others === undefined) this.#logged.set(entry.buffer, [one]);
+    else {
+      // Nearly always, the new entry comes after the others.
+      let place = others.length;
+      while (place > 0 && others[place - 1]!.from >= from) place -= 1;
+      // If an entry was cut off and written again, use the newest record. The log may remove the older ones.
+      others.splice(place, others[place]?.from === from ? 1 : 0, one);
+    }
+    const written = this.#segments.get(one.segment);
+    if (written !== undefined) written.hasValues = true;
+  }
+
+  /** Returns the place of a value in the log. `value` must be a part of the entry's own array, and not a copy. */
+  find(value: Uint8Array): Omit<ValuePointer, "crc"> | undefined {
+    const from = value.byteOffset;
+    const entries = this.#logged.get(value.buffer) ?? [];
+    let low = 0;
+    let high = entries.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (entries[middle]!.from <= from) low = middle + 1;
+      else high = middle;
+    }
+    const entry = entries[low - 1];
+    if (entry === undefined || from + value.length > entry.end) return undefined;
+    // A put that keeps the old value may come with an array whose segment is gone, because its value has moved.
+    if (!this.#segments.has(entry.segment)) return undefined;
+    const { segment, record, at } = entry;
+    return { segment, record, at: at + from - entry.from, length: value.length };
+  }
+
+  // --- values ---
+
+  /** Bytes of the segments that stay only for their values. */
+  get bytes(): number {
+    return this.#sum(({ isNeeded, bytes }) => (isNeeded ? 0 : bytes));
+  }
+
+  /** Bytes of the values in use in these segments. */
+  get living(): number {
+    return this.#sum(({ isNeeded, living }) => (isNeeded ? 0 : living));
+  }
+
+  /** `undefined` if the value is missing or damaged. Throws `DISK_FAILED` if it cannot be read now. */
+  read({ segment, record, at, length, crc }: ValuePointer): Uint8Array | undefined {
+    let value: Uint8Array | undefined;
+    try {
+      const known = segment < OF_LOG ? undefined : this.#recovered.get(record);
+      if (known !== undefined) value = known.slice(at, at + length);
+      else value = this.#readFrom(this.#segments.get(segment)?.source)?.getSync(recordKey(record), at, length);
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+    }
+    return value !== undefined && this.#o.checksum(value) === crc ? value : undefined;
+  }
+
+  /** Prepares the segment for new values. Call it once before `put`. */
+  async begin(): Promise<void> {
+    const { disk, segmentBytes } = this.#o;
+    const full = this.#current;
+    if (full === undefined || this.#isFull) {
+      const name = this.#next++;
+      const options = { create: true, writeBufferBytes: BUFFER_SEGMENTS * segmentBytes };
+      const database = await disk.openDatabase(pathOf(name), options);
+      const segment: ValueSegment = { ...emptySegment(name), source: readerOf(database) };
+      this.#segments.set(name, segment);
+      this.#current = { segment, database, records: 0 };
+      if (full !== undefined) {
+        full.segment.source = await disk.openLog(pathOf(full.segment.name));
+        await full.database.close();
+      }
+    }
+    this.#writer = this.#current!.database.writer();
+  }
+
+  /** Adds a value to those that `write` will save. */
+  put(value: Uint8Array, crc: number): ValuePointer {
+    const { segment } = this.#current!;
+    const { length } = value;
+    segment.bytes += length;
+    if (length > ALONE_BYTES) {
+      this.#endChunk();
+      const record = this.#current!.records++;
+      this.#writer!.put(recordKey(record), value);
+      return { segment: segment.name, record, at: 0, length, crc };
+    }
+    if (this.#filled + length > CHUNK_BYTES) this.#endChunk();
+    if (this.#chunk.length === 0) this.#chunk = new Uint8Array(CHUNK_BYTES);
+    const at = this.#filled;
+    this.#chunk.set(value, at);
+    this.#filled += length;
+    return { segment: segment.name, record: this.#current!.records, at, length, crc };
+  }
+
+  /** Resolves when all values are on the disk. Until then nothing may refer to them. */
+  async write(): Promise<void> {
+    this.#endChunk();
+    this.#chunk = new Uint8Array(0);
+    const writer = this.#writer;
+    this.#writer = undefined;
+    await writer?.write({ sync: true });
+  }
+
+  /** Counts a value that the state refers to from now on. `main` is its revision. */
+  hold({ segment: name, length }: ValuePointer, main: number): void {
+    const segment = this.#segments.get(name);
+    if (segment === undefined) return;
+    segment.living += length;
+    segment.first = Math.min(segment.first, main);
+    segment.last = Math.max(segment.last, main);
+  }
+
+  /** The state no longer refers to this value. */
+  drop({ segment, length }: ValuePointer): void {
+    const found = this.#segments.get(segment);
+    if (found !== undefined) found.living -= length;
+  }
+
+  /**
+   * The segment whose values should move next, if any. Values leave segments with tables in any case, and other
+   * segments only when dead values take more space than those in use. The segment with the smallest share in use comes
+   * first, because there the fewest values have to move.
+   */
+  due(): ValueSegment | undefined {
+    if (!this.#isCounted) return undefined;
+    // Without values in use, there is nothing to move. Such a segment stays only while a snapshot of an older state is
+    // open.
+    const dead = this.#sum(({ isNeeded, living, bytes }) => (isNeeded || living === 0 ? 0 : bytes - living));
+    const isWasteful = dead > this.#sum(({ living }) => living);
+    const current = this.#isFull ? undefined : this.#current?.segment;
+    let best: ValueSegment | undefined;
+    for (const segment of this.#segments.values()) {
+      if (segment === current || segment.living === 0) continue;
+      if (!segment.hasTables && (segment.isNeeded || !isWasteful)) continue;
+      if (best === undefined || segment.living * best.bytes < best.living * segment.bytes) best = segment;
+    }
+    return best;
+  }
+
+  /**
+   * Sets all counts to zero. Call this before the state is read again, or when a state without references replaces it.
+   */
+  forget(): void {
+    this.#isCounted = true;
+    for (const segment of this.#segments.values()) segment.living = 0;
+  }
+
+  /** Removes the segments without values in use. Call this only if nobody reads an older state. */
+  sweep(): Promise<void> {
+    const current = this.#current;
+    // Choose all segments now. The next flush lowers the counts before the new state is on disk.
+    const isEmpty = (one: ValueSegment): boolean => one.living === 0 && !one.isNeeded;
+    if (![...this.#segments.values()].some((one) => one.hasTables && one.living > 0)) this.#recovered = new Map();
+    const empty = this.#isCounted ? [...this.#segments.values()].filter(isEmpty) : [];
+    for (const segment of empty) {
+      if (segment === current?.segment) {
+        segment.database = current.database;
+        this.#current = undefined;
+      }
+      this.#segments.delete(segment.name);
+      this.#removing = this.#removing
+        .then(() => this.#remove(segment))
+        .catch((error) => {
+          const fields = { path: pathOf(segment.name), error: String(error) };
+          this.#o.log?.warn(fields, "could not remove a segment of values: the next start removes it");
+        });
+    }
+    return this.#removing;
+  }
+
+  async close(): Promise<void> {
+    this.#readFrom(undefined);
+    await this.#removing;
+    await this.#current?.database.close();
+    for (const { database } of this.#segments.values()) await database?.close();
+  }
+
+  #readFrom(source: Source | undefined): Source | undefined {
+    if (source !== this.#reading) this.#reading?.rest();
+    this.#reading = source;
+    return source;
+  }
+
+  async #remove({ name, database }: ValueSegment): Promise<void> {
+    // As long as a deleted file is open, it keeps its space.
+    this.#readFrom(undefined);
+    await database?.close();
+    await removeSegment(this.#o.disk, pathOf(name));
+  }
+
+  #endChunk(): void {
+    if (this.#filled === 0) return;
+    this.#writer!.put(recordKey(this.#current!.records++), this.#chunk.subarray(0, this.#filled));
+    this.#filled = 0;
+  }
+
+  /** True if the next values must go to a new segment. */
+  get #isFull(): boolean {
+    return this.#current !== undefined && this.#current.segment.bytes >= this.#o.segmentBytes;
+  }
+
+  #sum(of: (segment: ValueSegment) => number): number {
+    let sum = 0;
+    for (const segment of this.#segments.values()) sum += of(segment);
+    return sum;
+  }
+}
+
+const emptySegment = (name: number): ValueSegment => ({
+  name,
+  source: undefined,
+  database: undefined,
+  isNeeded: false,
+  hasTables: false,
+  hasValues: false,
+  bytes: 0,
+  living: 0,
+  first: Infinity,
+  last: -1,
+});
+
+/** Opens a segment that an earlier start has left. */
+async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
+  const segment = emptySegment(name);
+  const path = pathOf(name);
+  try {
+    const log = await disk.openLog(path);
+    if (log !== undefined) return { ...segment, source: log, bytes: log.bytes };
+    const database = await disk.openDatabase(path, { create: false });
+    return { ...segment, source: readerOf(database), database, bytes: await database.sizeBytes(), hasTables: true };
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    // If an earlier start has removed a part of this segment, no value in it is in use. Otherwise the scan of the state
+    // reports the damage.
+    return segment;
+  }
+}
+
+/**
+ * False for errors that say nothing about the data. For example, a process may have too many open files for a while.
+ */
+const isDamage = (error: unknown): boolean => StoreError.is(error, "DISK_FAILED") && error.details.reason !== "failed";
+
+/**
+ * Reads from an open database. Keeps the last record, which may have megabytes, because the next value is often in it.
+ */
+function readerOf(database: Database): Source {
+  let last: WeakRef<Uint8Array> | undefined;
+  let lastKey = EMPTY;
+  return {
+    getSync(key, from, length) {
+      let found = equalBytes(key, lastKey) ? last?.deref() : undefined;
+      if (found === undefined) {
+        found = database.getSync(key);
+        if (found === undefined) return undefined;
+        last = new WeakRef(found);
+        lastKey = key;
+      }
+      return from + length > found.length ? undefined : found.slice(from, from + length);
+    },
+    rest() {},
+  };
+}

@@ -1,0 +1,236 @@
+/**
+ * The records of the WAL as bytes (docs/internals/file-format.md). Each write to disk adds one record. Numbers are big-endian.
+ *
+ *     crc . version . flags . previous crc . member . cluster . incarnation . generation . released (index, term)
+ *     . oldest record still needed . term . vote . commit . [cut] . [install] . [noted members] . entries
+ *
+ * The checksums and the version have the same places in all formats, so that a record of a newer format is not taken
+ * for damage. The first checksum covers the record's key and all bytes after it, also the checksum of the previous
+ * record. So a record is valid only under its own number, and only directly after the same record that preceded it when
+ * it was written.
+ */
+
+import { ByteReader } from "../base/binary.ts";
+import { get32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { messageOf } from "../base/errors.ts";
+import { type ClusterId, clusterId, type LogIndex, logIndex, type MemberId, memberId, term } from "../base/ids.ts";
+import type { Checksum } from "../platform/checksum.ts";
+import type { Entry, EntryId, EntryKind } from "../raft/entry.ts";
+import type { ConfState, SnapshotMeta } from "../raft/membership-types.ts";
+import type { HardState } from "../raft/ready.ts";
+
+export const RECORD_VERSION = 1;
+
+/** The member that a directory belongs to. `incarnation` grows by one at each start. */
+export interface MemberIdentity {
+  readonly memberId: MemberId;
+  readonly clusterId: ClusterId;
+  readonly incarnation: number;
+}
+
+export interface WalRecord {
+  readonly identity: MemberIdentity;
+  /** The state in use is in the directory `state-<generation>`. */
+  readonly generation: number;
+  /** The last entry that was released from the log. */
+  readonly released: EntryId;
+  /** Number of the oldest record that recovery needs. */
+  readonly oldest: number;
+  readonly hardState: HardState;
+  readonly cutFrom: LogIndex | undefined;
+  readonly install: SnapshotMeta | undefined;
+  /**
+   * Members that are known to have data. If one of them starts without data, it is not new: it has lost its data
+   * (design section 6).
+   */
+  readonly noted: readonly MemberId[];
+  readonly entries: readonly Entry[];
+}
+
+export type DecodedRecord =
+  | { readonly kind: "record"; readonly record: WalRecord; readonly crc: number; readonly previousCrc: number }
+  | { readonly kind: "newer"; readonly version: number }
+  | { readonly kind: "damaged"; readonly why: string };
+
+const FLAG = { vote: 1, cut: 2, install: 4, noted: 8 } as const;
+const ALL_FLAGS = 15;
+/** A kind's position is its number on disk: only append to this list. */
+const ENTRY_KINDS: readonly EntryKind[] = ["normal", "confChange"];
+/** Bytes of an entry's term, kind and length. */
+export const ENTRY_HEAD_BYTES = 13;
+const HEAD_BYTES = 100;
+const NO_ROOM = new Uint8Array(0);
+
+/** A record's key: its number, big-endian, so that LevelDB sorts records by number. */
+export function recordKey(number: number): Uint8Array {
+  const key = new Uint8Array(8);
+  writeCounter(key, 0, number);
+  return key;
+}
+
+export function readRecordKey(key: Uint8Array): number | undefined {
+  if (key.length !== 8) return undefined;
+  try {
+    return readCounter(viewOf(key), 0);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns the record's bytes, its checksum, and the position of the first entry's head. The next record repeats the
+ * checksum. If the record fits into `room`, it is written there.
+ */
+export function encodeRecord(
+  key: Uint8Array,
+  record: WalRecord,
+  previousCrc: number,
+  checksum: Checksum,
+  room: Uint8Array = NO_ROOM,
+): { readonly bytes: Uint8Array; readonly crc: number; readonly entriesAt: number } {
+  const { identity, hardState, cutFrom, install, noted, entries } = record;
+  const conf = install === undefined ? undefined : encodeConf(install.conf);
+  let length = HEAD_BYTES + 4;
+  if (cutFrom !== undefined) length += 8;
+  if (conf !== undefined) length += 20 + conf.length;
+  if (noted.length > 0) length += 4 + 8 * noted.length;
+  if (entries.length > 0) length += 8;
+  for (let i = 0; i < entries.length; i++) length += ENTRY_HEAD_BYTES + entries[i]!.data.length;
+
+  // Only the head has bytes that are not written below, so only the head must be cleared.
+  const bytes = length <= room.length ? room.subarray(0, length).fill(0, 0, HEAD_BYTES) : new Uint8Array(length);
+  const view = viewOf(bytes);
+  bytes[4] = RECORD_VERSION;
+  bytes[5] =
+    (hardState.votedFor === undefined ? 0 : FLAG.vote) |
+    (cutFrom === undefined ? 0 : FLAG.cut) |
+    (conf === undefined ? 0 : FLAG.install) |
+    (noted.length === 0 ? 0 : FLAG.noted);
+  view.setUint32(8, previousCrc);
+  view.setBigUint64(12, identity.memberId);
+  view.setBigUint64(20, identity.clusterId);
+  writeCounter(bytes, 28, identity.incarnation);
+  writeCounter(bytes, 36, record.generation);
+  writeCounter(bytes, 44, record.released.index);
+  writeCounter(bytes, 52, record.released.term);
+  writeCounter(bytes, 60, record.oldest);
+  writeCounter(bytes, 68, hardState.term);
+  view.setBigUint64(76, hardState.votedFor ?? 0n);
+  writeCounter(bytes, 84, hardState.commit);
+  // 92 to 99: reserved, zero.
+  let at = HEAD_BYTES;
+  if (cutFrom !== undefined) {
+    writeCounter(bytes, at, cutFrom);
+    at += 8;
+  }
+  if (install !== undefined && conf !== undefined) {
+    writeCounter(bytes, at, install.index);
+    writeCounter(bytes, at + 8, install.term);
+    view.setUint32(at + 16, conf.length);
+    bytes.set(conf, at + 20);
+    at += 20 + conf.length;
+  }
+  if (noted.length > 0) {
+    view.setUint32(at, noted.length);
+    at += 4;
+    for (const id of noted) {
+      view.setBigUint64(at, id);
+      at += 8;
+    }
+  }
+  view.setUint32(at, entries.length);
+  at += 4;
+  if (entries.length > 0) {
+    writeCounter(bytes, at, entries[0]!.index);
+    at += 8;
+  }
+  const entriesAt = at;
+  for (let i = 0; i < entries.length; i++) {
+    const entry = entries[i]!;
+    writeCounter(bytes, at, entry.term);
+    bytes[at + 8] = ENTRY_KINDS.indexOf(entry.kind);
+    view.setUint32(at + 9, entry.data.length);
+    bytes.set(entry.data, at + ENTRY_HEAD_BYTES);
+    at += ENTRY_HEAD_BYTES + entry.data.length;
+  }
+  const crc = checksum(bytes.subarray(4), checksum(key, previousCrc));
+  view.setUint32(0, crc);
+  return { bytes, crc, entriesAt };
+}
+
+/** Decodes and verifies a record. For random bytes it returns "damaged". The entries' data are views of `bytes`. */
+export function decodeRecord(key: Uint8Array, bytes: Uint8Array, checksum: Checksum): DecodedRecord {
+  if (bytes.length < 12) return { kind: "damaged", why: "it is too short" };
+  const crc = get32(bytes, 0);
+  const previousCrc = get32(bytes, 8);
+  if (checksum(bytes.subarray(4), checksum(key, previousCrc)) !== crc) {
+    return { kind: "damaged", why: "its checksum does not match" };
+  }
+  const version = bytes[4]!;
+  if (version > RECORD_VERSION) return { kind: "newer", version };
+  try {
+    return { kind: "record", record: readRecord(new ByteReader(bytes, 4)), crc, previousCrc };
+  } catch (error) {
+    return { kind: "damaged", why: messageOf(error) };
+  }
+}
+
+function readRecord(r: ByteReader): WalRecord {
+  if (r.u8() !== RECORD_VERSION) throw new RangeError("its head is malformed");
+  const flags = r.u8();
+  if (flags > ALL_FLAGS) throw new RangeError(`unknown flags: ${flags}`);
+  if (r.u16() !== 0) throw new RangeError("its head is malformed");
+  r.u32(); // the checksum of the record before
+  const identity = { memberId: r.member(), clusterId: clusterId(r.u64()), incarnation: r.counter() };
+  const generation = r.counter();
+  const released = { index: logIndex(r.counter()), term: term(r.counter()) };
+  const oldest = r.counter();
+  const at = term(r.counter());
+  const vote = r.u64();
+  const votedFor = (flags & FLAG.vote) === 0 ? undefined : memberId(vote);
+  const hardState = { term: at, votedFor, commit: logIndex(r.counter()) };
+  r.u64(); // reserved
+  const cutFrom = (flags & FLAG.cut) === 0 ? undefined : logIndex(r.counter());
+  const install =
+    (flags & FLAG.install) === 0
+      ? undefined
+      : { index: logIndex(r.counter()), term: term(r.counter()), conf: readConf(new ByteReader(r.bytes())) };
+  const noted: MemberId[] = [];
+  if ((flags & FLAG.noted) !== 0) for (let left = r.count(8); left > 0; left--) noted.push(r.member());
+  const entries: Entry[] = [];
+  const count = r.count(ENTRY_HEAD_BYTES);
+  const first = count === 0 ? 0 : r.counter();
+  for (let i = 0; i < count; i++) {
+    const entryTerm = term(r.counter());
+    const kind = r.choice(ENTRY_KINDS, "entry kind");
+    entries.push({ index: logIndex(first + i), term: entryTerm, kind, data: r.bytes() });
+  }
+  r.end();
+  return { identity, generation, released, oldest, hardState, cutFrom, install, noted, entries };
+}
+
+/** A configuration as the WAL stores it: one byte for `autoLeave`, then four lists of ids, each after its length. */
+function encodeConf(conf: ConfState): Uint8Array {
+  const lists = [conf.voters, conf.votersOutgoing, conf.learners, conf.learnersNext];
+  const bytes = new Uint8Array(1 + lists.reduce((sum, list) => sum + 2 + 8 * list.length, 0));
+  const view = viewOf(bytes);
+  bytes[0] = conf.autoLeave ? 1 : 0;
+  let at = 1;
+  for (const list of lists) {
+    view.setUint16(at, list.length);
+    at += 2;
+    for (const id of list) {
+      view.setBigUint64(at, id);
+      at += 8;
+    }
+  }
+  return bytes;
+}
+
+function readConf(r: ByteReader): ConfState {
+  const list = (): MemberId[] => Array.from({ length: r.u16() }, () => r.member());
+  const autoLeave = r.flag();
+  const conf = { voters: list(), votersOutgoing: list(), learners: list(), learnersNext: list(), autoLeave };
+  r.end();
+  return conf;
+}

@@ -1,0 +1,270 @@
+/**
+ * Stores the records of the WAL in segments: LevelDB databases `wal/1`, `wal/2` and so on. New records go into the last
+ * segment until it is full. LevelDB's write buffer is larger than a segment. So until the next start, LevelDB only
+ * appends to its own log file, and writes no table. A segment is removed as a whole when none of its records is needed.
+ */
+import { StoreError } from "../base/errors.ts";
+import type { Database, Disk } from "../platform/disk.ts";
+import type { Logger } from "../platform/log.ts";
+import { firstPair } from "./read-ahead.ts";
+import { readRecordKey } from "./wal-record.ts";
+
+/** The size of a segment. The log may keep about this many bytes more than it needs. */
+export const SEGMENT_BYTES: number = 16 << 20;
+/** LevelDB's write buffer, as a multiple of a segment's size. */
+const BUFFER_SEGMENTS = 4;
+/**
+ * When a start opens a segment, LevelDB writes its records again, as tables. So the log uses this segment only until it
+ * has grown by this share of a segment.
+ */
+const FOUND_SHARE = 1 / 16;
+/**
+ * The current segment may grow to this multiple of its size while the next one opens. After that, writes wait for the
+ * next segment, and fail if it cannot be created. A segment must not outgrow `BUFFER_SEGMENTS`: LevelDB would replace
+ * its log file with a table, and the state reads its long values from that file.
+ */
+const GROWN_SEGMENTS = 2;
+
+const SEGMENT = /^\d+$/;
+/** A segment whose creation or removal was interrupted. */
+const LEFTOVER = /^\d+\.(new|gone)$/;
+/** The files that LevelDB creates in a folder before it looks for a database there. */
+const WITHOUT_RECORDS = /^(LOCK|LOG|LOG\.old)$/;
+
+const NOT_CREATED = "could not create the next WAL segment: the member retries, and stops if the current one gets full";
+const NOT_REMOVED = "could not remove a WAL segment: the member retries";
+
+interface Segment {
+  readonly name: number;
+  readonly database: Database;
+  bytes: number;
+}
+
+/** A full segment. */
+interface Full {
+  readonly name: number;
+  /** The number of its last record. */
+  readonly last: number;
+  readonly bytes: number;
+  /** Resolves when the database is closed. If it stays open for its values, resolves with the database. */
+  readonly closed: Promise<Database | undefined>;
+}
+
+/** Takes over segments that the log no longer needs, but whose values are in use. `Values` implements this. */
+export interface SegmentKeeper {
+  /** The log begins a segment. */
+  began(name: number, database: Database): void;
+  /** A segment of the log is full. Resolves with true if the log may close it. */
+  filled(name: number, bytes: number): Promise<boolean>;
+  /**
+   * The log no longer needs this segment. Returns true if no value in it was ever in use. Then the log removes the
+   * segment. Otherwise the keeper removes it later, and also closes `database`, if it is still open.
+   */
+  released(name: number, database: Database | undefined): boolean;
+}
+
+export interface SegmentsOptions {
+  readonly disk: Disk;
+  /** The directory of the log. */
+  readonly path: string;
+  /** `SEGMENT_BYTES`, except in tests. */
+  readonly segmentBytes: number;
+  /** Takes over the segments with values in use. Without it, the log removes all segments that it no longer needs. */
+  readonly values?: SegmentKeeper | undefined;
+  /** Gets a warning when a segment cannot be created or removed. */
+  readonly log?: Logger | undefined;
+}
+
+export class Segments {
+  readonly #o: SegmentsOptions;
+  readonly #full: Full[] = [];
+  #current: Segment;
+  /** When the current segment has this many bytes, the next one is opened. */
+  #openAt: number;
+  #opening: Promise<void> | undefined;
+  #next: Database | undefined;
+  /** An attempt to create the next segment has failed. */
+  #hasFailed = false;
+  /** The last segment whose failed removal was logged. The removal is retried with each record. */
+  #unremoved: number | undefined;
+
+  /** `found` has at least one segment, in ascending order. */
+  constructor(options: SegmentsOptions, found: readonly FoundSegment[]) {
+    this.#o = options;
+    this.#current = found.at(-1)!;
+    this.#openAt = Math.min(options.segmentBytes, this.#current.bytes + FOUND_SHARE * options.segmentBytes);
+    for (const { name, database, bytes, last } of found.slice(0, -1)) this.#retire({ name, database, bytes }, last);
+  }
+
+  /**
+   * Writes one record. Resolves with its segment when it is on disk. One call at a time, in the order of the records.
+   * Rejects with the disk's error if the record needs a new segment that cannot be created.
+   */
+  async append(number: number, key: Uint8Array, value: Uint8Array): Promise<number> {
+    if (this.#current.bytes >= GROWN_SEGMENTS * this.#o.segmentBytes) {
+      await this.#opening;
+      if (this.#hasFailed) this.#next ??= await makeSegment(this.#o, this.#current.name + 1);
+    }
+    if (this.#next !== undefined) {
+      this.#retire(this.#current, number - 1);
+      this.#current = { name: this.#current.name + 1, database: this.#next, bytes: 0 };
+      this.#o.values?.began(this.#current.name, this.#next);
+      this.#next = undefined;
+      this.#hasFailed = false;
+      this.#openAt = this.#o.segmentBytes;
+    }
+    const current = this.#current;
+    current.bytes += value.length;
+    if (current.bytes >= this.#openAt && this.#opening === undefined) this.#opening = this.#open(current.name + 1);
+    await current.database.batch([{ kind: "put", key, value }], { sync: true });
+    return current.name;
+  }
+
+  /** Whether some segment has only records older than `oldest`. */
+  mayRelease(oldest: number): boolean {
+    return this.#full.length > 0 && this.#full[0]!.last < oldest;
+  }
+
+  /**
+   * Removes the segments that have only records older than `oldest`. One call at a time. Never rejects: if a segment
+   * cannot be removed, the next call retries.
+   */
+  async release(oldest: number): Promise<void> {
+    const { disk, path, values, log } = this.#o;
+    while (this.mayRelease(oldest)) {
+      const { name, closed } = this.#full[0]!;
+      const database = await closed;
+      try {
+        if (values?.released(name, database) !== false) {
+          await database?.close();
+          await removeSegment(disk, `${path}/${name}`);
+        }
+      } catch (error) {
+        if (this.#unremoved !== name) log?.warn({ segment: name, error: String(error) }, NOT_REMOVED);
+        this.#unremoved = name;
+        return;
+      }
+      this.#full.shift();
+    }
+  }
+
+  async sizeBytes(): Promise<number> {
+    let bytes = await this.#current.database.sizeBytes();
+    for (const full of this.#full) bytes += full.bytes;
+    return bytes;
+  }
+
+  async close(): Promise<void> {
+    await this.#opening;
+    for (const { closed } of this.#full) await (await closed)?.close();
+    await this.#next?.close();
+    await this.#current.database.close();
+  }
+
+  #retire({ name, database, bytes }: Segment, last: number): void {
+    const close = async (): Promise<Database | undefined> => {
+      if ((await this.#o.values?.filled(name, bytes)) === false) return database;
+      await database.close();
+      return undefined;
+    };
+    // An error does no harm here, because all records of the segment are on disk.
+    this.#full.push({ name, last, bytes, closed: close().catch(() => undefined) });
+  }
+
+  /** Opens the next segment. Until it is open, records go into the current one. */
+  async #open(name: number): Promise<void> {
+    try {
+      this.#next = await makeSegment(this.#o, name);
+    } catch (error) {
+      if (!this.#hasFailed) this.#o.log?.warn({ segment: name, error: String(error) }, NOT_CREATED);
+      this.#hasFailed = true;
+      // The cause may go away, such as too many open files. Retry after another quarter of a segment.
+      this.#openAt = this.#current.bytes + this.#o.segmentBytes / 4;
+    } finally {
+      this.#opening = undefined;
+    }
+  }
+}
+
+/** A segment that an earlier start has left. */
+export interface FoundSegment extends Segment {
+  /** The number of its last record; 0 if it has none. */
+  readonly last: number;
+}
+
+/**
+ * Opens the segments that recovery needs, and returns them in their order. `neededFrom` gets the newest record, and
+ * returns the number of the oldest record that recovery needs. Older segments stay closed, because LevelDB would write
+ * their records again.
+ */
+export async function openSegments(
+  options: SegmentsOptions,
+  neededFrom: (key: Uint8Array, value: Uint8Array) => number,
+): Promise<FoundSegment[]> {
+  const { disk, path } = options;
+  const names = (await disk.list(path)).filter((name) => SEGMENT.test(name)).map(Number);
+  const found: FoundSegment[] = [];
+  let needed: number | undefined;
+  try {
+    for (const name of names.sort((a, b) => b - a)) {
+      const database = await openSegment(options, `${path}/${name}`);
+      if (database === undefined) continue;
+      found.unshift({ name, database, bytes: 0, last: 0 });
+      const newest = await firstPair(database.iterate({ reverse: true }));
+      const last = newest === undefined ? 0 : (readRecordKey(newest[0]) ?? 0);
+      found[0] = { name, database, bytes: await database.sizeBytes(), last };
+      if (newest === undefined) continue;
+      needed ??= neededFrom(...newest);
+      const oldest = await firstPair(database.iterate({}));
+      if (oldest !== undefined && (readRecordKey(oldest[0]) ?? Infinity) <= needed) break;
+    }
+  } catch (error) {
+    await Promise.allSettled(found.map(({ database }) => database.close()));
+    throw error;
+  }
+  return found;
+}
+
+/** `undefined` for a folder in which no database was ever created. */
+async function openSegment(options: SegmentsOptions, path: string): Promise<Database | undefined> {
+  try {
+    return await options.disk.openDatabase(path, { create: false, ...bufferOf(options) });
+  } catch (error) {
+    const isMissing = StoreError.is(error, "DISK_FAILED") && error.details.reason === "missing";
+    if (isMissing && (await options.disk.list(path)).every((name) => WITHOUT_RECORDS.test(name))) return undefined;
+    throw error;
+  }
+}
+
+/** Renames the segment first, so that a crash never leaves a part of it under its name. */
+export async function removeSegment(disk: Disk, path: string): Promise<void> {
+  const gone = `${path}.gone`;
+  // An earlier attempt may have got this far.
+  await disk.remove(gone);
+  if (!(await disk.exists(path))) return;
+  await disk.rename(path, gone);
+  await disk.remove(gone);
+}
+
+/** Makes an empty segment, and removes what a failed attempt has left under its name. */
+export async function makeSegment(options: SegmentsOptions, name: number): Promise<Database> {
+  const path = `${options.path}/${name}`;
+  await removeSegment(options.disk, path);
+  return options.disk.openDatabase(path, { create: true, ...bufferOf(options) });
+}
+
+const bufferOf = ({ segmentBytes }: SegmentsOptions): { readonly writeBufferBytes: number } => ({
+  writeBufferBytes: BUFFER_SEGMENTS * segmentBytes,
+});
+
+/**
+ * Removes segments whose creation or removal was interrupted, and folders that never held a record. Segments older than
+ * those in `found` stay, because their values may be in use.
+ */
+export async function clearLeftovers({ disk, path }: SegmentsOptions, found: readonly FoundSegment[]): Promise<void> {
+  for (const name of await disk.list(path)) {
+    const isStray =
+      SEGMENT.test(name) && Number(name) > found[0]!.name && !found.some((segment) => segment.name === Number(name));
+    if (isStray || LEFTOVER.test(name)) await disk.remove(`${path}/${name}`);
+  }
+}

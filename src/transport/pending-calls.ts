@@ -1,0 +1,162 @@
+/**
+ * The calls of one channel that wait for their answers, by their numbers. Every way to ask a member has this table. Each
+ * call ends once: with its answer, at its deadline, by its signal, or when its channel gives it up.
+ */
+import { onceAborted } from "../base/abort.ts";
+import { type ErrorCode, outcomeWithoutAnswer, StoreError, type StoreErrorOptions } from "../base/errors.ts";
+import { NumberMap } from "../base/number-map.ts";
+import type { Clock, Timer } from "../platform/clock.ts";
+import type { CallOptions } from "../protocol/channel.ts";
+import { ruleOf } from "../protocol/request-table.ts";
+import type { Request } from "../protocol/requests.ts";
+import type { Response } from "../protocol/responses.ts";
+
+export interface WaitingCall<More> {
+  readonly number: number;
+  readonly options: CallOptions;
+  readonly changesNothing: boolean;
+  /** The bytes of the request. */
+  readonly size: number;
+  /** What only this kind of channel needs. */
+  readonly more: More;
+  readonly resolve: (response: Response) => void;
+  readonly reject: (error: unknown) => void;
+  /** The member may have the request, so the outcome of a write is unknown without its answer. */
+  isSent: boolean;
+  deadline: number;
+  /** Removes the listener from the signal. */
+  forget: (() => void) | undefined;
+}
+
+export interface WaitingCallsOptions<More> {
+  readonly clock: Clock;
+  readonly maxCalls: number;
+  /** The most bytes of the requests of all calls together. */
+  readonly maxBytes: number;
+  /** The bits that the number of a call may have. Default: 32. */
+  readonly numberMask?: number;
+  /** Calls wait this much longer than their timeout, because a late error says more than "timeout". Default 200. */
+  readonly graceMs?: number;
+  /** The call has ended without an answer, and the member may still work on it. */
+  readonly givenUp?: (call: WaitingCall<More>) => void;
+}
+
+export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
+  readonly #o: WaitingCallsOptions<More>;
+  readonly #deadlines: DeadlineTimer;
+  #bytes = 0;
+  #last = 0;
+  /** Called each time that the last call has ended. */
+  onEmpty: (() => void) | undefined;
+
+  constructor(options: WaitingCallsOptions<More>) {
+    super();
+    this.#o = options;
+    this.#deadlines = new DeadlineTimer(options.clock, (now) => {
+      this.giveUpAll("TIMEOUT", {}, ({ deadline }) => deadline <= now);
+      this.trim();
+      return this.values().reduce((next, { deadline }) => Math.min(next, deadline), Infinity);
+    });
+  }
+
+  /** Throws `CANCELLED` or `TOO_MANY_REQUESTS`. The number is even, so that watches can have odd ones. */
+  add(
+    request: Request,
+    options: CallOptions,
+    size: number,
+    more: More,
+    resolve: (response: Response) => void,
+    reject: (error: unknown) => void,
+  ): WaitingCall<More> {
+    const { signal } = options;
+    if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
+    const { maxCalls, maxBytes, numberMask = -1 } = this.#o;
+    if (this.size >= maxCalls || this.#bytes + size > maxBytes) throw new StoreError("TOO_MANY_REQUESTS");
+    do this.#last = ((this.#last + 2) & numberMask) >>> 0;
+    while (this.get(this.#last) !== undefined);
+    const call: WaitingCall<More> = {
+      number: this.#last,
+      options,
+      changesNothing: ruleOf(request, "changes") === "nothing",
+      size,
+      more,
+      resolve,
+      reject,
+      isSent: false,
+      deadline: Infinity,
+      forget: undefined,
+    };
+    this.set(call.number, call);
+    this.#bytes += size;
+    if (signal !== undefined) {
+      call.forget = onceAborted(signal, () => this.giveUp(call, "CANCELLED", { cause: signal.reason }));
+    }
+    return call;
+  }
+
+  /** The request leaves now. The member counts the timeout from now on too. */
+  sent(call: WaitingCall<More>, now: number = this.#o.clock.now()): void {
+    call.isSent = true;
+    call.deadline = now + call.options.timeoutMs + (this.#o.graceMs ?? 200);
+    this.#deadlines.arm(call.deadline);
+  }
+
+  /** The call has its answer. Returns false if it had ended before. */
+  end(call: WaitingCall<More>): boolean {
+    if (!this.delete(call.number)) return false;
+    this.#bytes -= call.size;
+    call.forget?.();
+    if (this.size === 0) this.onEmpty?.();
+    return true;
+  }
+
+  giveUp(call: WaitingCall<More>, code: ErrorCode, more: StoreErrorOptions): void {
+    if (!this.end(call)) return;
+    this.#o.givenUp?.(call);
+    const outcome = outcomeWithoutAnswer(call.changesNothing, call.isSent ? "sent" : "unsent");
+    call.reject(new StoreError(code, { ...more, outcome }));
+  }
+
+  /** The oldest call fails first, because callers may repeat a call as soon as it fails. */
+  giveUpAll(code: ErrorCode, more: StoreErrorOptions, which: (call: WaitingCall<More>) => boolean = () => true): void {
+    const calls = this.values().filter(which);
+    for (const call of calls.sort((a, b) => a.number - b.number)) this.giveUp(call, code, more);
+  }
+
+  /** The timer would keep a program alive that has closed its client. */
+  stop(): void {
+    this.#deadlines.stop();
+  }
+}
+
+/** One timer for many deadlines. */
+export class DeadlineTimer {
+  readonly #clock: Clock;
+  /** Handles the deadlines that have passed, and returns the earliest one that is left, or `Infinity`. */
+  readonly #expire: (now: number) => number;
+  #at = Infinity;
+  #timer: Timer | undefined;
+
+  constructor(clock: Clock, expire: (now: number) => number) {
+    this.#clock = clock;
+    this.#expire = expire;
+  }
+
+  /** `expire` runs at `deadline` at the latest. */
+  arm(deadline: number): void {
+    if (deadline >= this.#at) return;
+    this.#timer?.cancel();
+    this.#at = deadline;
+    this.#timer = this.#clock.after(Math.max(0, deadline - this.#clock.now()), () => this.#fire());
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+    this.#at = Infinity;
+  }
+
+  #fire(): void {
+    this.#at = Infinity;
+    this.arm(this.#expire(this.#clock.now()));
+  }
+}

@@ -1,0 +1,298 @@
+/** The part "Cluster": what is wrong and what to do, and the figures of each member. */
+import { useRef } from "preact/hooks";
+import { findings } from "../health/checks.ts";
+import type { MemberVitals, Sample } from "../health/stats.ts";
+import { Findings, sentence } from "./health-issues.tsx";
+import { useChoice } from "./location.ts";
+import { Trouble, useAnswer, useSession } from "./session.tsx";
+import { bytes, duration, grouped, many, timeOfDay } from "./text.ts";
+
+const REFRESH_MS = 5_000;
+const MINUTE = 60_000;
+const SPANS = { "15 min": 15 * MINUTE, "1 hour": 60 * MINUTE };
+/** The answers of an hour. */
+const ANSWERS_MAX = (60 * MINUTE) / REFRESH_MS;
+
+type ClusterVitals = readonly MemberVitals[];
+
+const nameOf = ({ member }: MemberVitals): string => member.name || member.id.toString(16);
+
+const byName = (members: readonly MemberVitals[]): readonly MemberVitals[] =>
+  [...members].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+
+export function Cluster() {
+  const { isEtcd, cutAt } = useSession();
+  const answers = useRef<readonly ClusterVitals[]>([]);
+  const { answer, error } = useAnswer(async (client, signal) => {
+    const { members } = await client.vitals({ signal, timeoutMs: REFRESH_MS });
+    answers.current = [...answers.current, byName(members)].slice(-ANSWERS_MAX);
+    return answers.current;
+  }, REFRESH_MS);
+  if (answer === undefined)
+    return (
+      <>
+        <h1>{error === undefined ? "Asking the members …" : "This member does not answer."}</h1>
+        <Trouble error={error} />
+      </>
+    );
+  const members = answer.at(-1)!;
+  const leader = members.find(({ now }) => now?.isLeader === 1);
+  const found = findings(members);
+  const worst = found[0];
+  const isOld = error !== undefined || cutAt !== undefined;
+  const newestAt = Math.max(...members.map(({ now }) => now?.time ?? 0));
+  return (
+    <div class={isOld ? "old" : undefined}>
+      <h1>
+        {isOld ? (
+          `There is no answer since ${timeOfDay(newestAt)}. These figures are old.`
+        ) : (
+          <>
+            {worst?.severity !== "critical" && "The cluster works. "}
+            {worst !== undefined && sentence(worst)}
+          </>
+        )}
+      </h1>
+      {leader !== undefined && <p class="soft lead">{outlook(members, leader)}</p>}
+      <Trouble error={error} />
+      {found.length > 0 && <Findings found={found} />}
+      <div class="head">
+        <h2>Members</h2> <span class="soft">Each line is a member's log. Where it ends, the member is now.</span>
+      </div>
+      <Members members={members} leader={leader} />
+      {isEtcd ? (
+        <p class="soft">
+          This is an etcd. Its page /metrics has the other figures. It does not remember how it was before.
+        </p>
+      ) : (
+        <Remembered answers={answer} />
+      )}
+    </div>
+  );
+}
+
+/** Adds the newest figures of each answer since `past` to the samples there. */
+function continued(past: ClusterVitals, answers: readonly ClusterVitals[], spanMs: number): ClusterVitals {
+  return answers.at(-1)!.map((vitals) => {
+    const same = (all: ClusterVitals) => all.find(({ member }) => member.id === vitals.member.id);
+    const old = same(past)?.samples ?? [];
+    const fresh = answers.flatMap((all) => same(all)?.now ?? []).filter(({ time }) => time > (old.at(-1)?.time ?? 0));
+    const samples = [...old, ...fresh];
+    const from = (samples.at(-1)?.time ?? 0) - spanMs;
+    return { ...vitals, samples: samples.filter(({ time }) => time >= from) };
+  });
+}
+
+function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] }) {
+  const [chosen, setSpan] = useChoice("span");
+  const span = chosen in SPANS ? (chosen as keyof typeof SPANS) : "15 min";
+  const present = answers.at(-1)!.filter(({ now }) => now !== undefined).length;
+  // These are a hundred times as many numbers as the newest figures. So ask again only when a member comes or goes.
+  const { answer } = useAnswer(
+    (client, signal) => client.vitals({ signal, pastMs: SPANS[span] }),
+    Infinity,
+    span,
+    present,
+  );
+  if (answer === undefined) return null;
+  const members = continued(answer.members, answers, SPANS[span]);
+  return (
+    <>
+      <div class="head">
+        <h2>Last {span === "1 hour" ? "hour" : "15 minutes"}</h2>{" "}
+        <span class="soft">The members remember an hour, so you see what happened before you came.</span>
+        <div class="choice" role="group" aria-label="How much to show">
+          {(Object.keys(SPANS) as (keyof typeof SPANS)[]).map((each) => (
+            <button key={each} type="button" aria-pressed={each === span} onClick={() => setSpan(each)}>
+              {each}
+            </button>
+          ))}
+        </div>
+      </div>
+      <div class="sheet plots">
+        <Plot
+          title="Writes a second"
+          members={members}
+          leaderOnly
+          of={(now, before) => ((now.revision - before.revision) * 1_000) / (now.time - before.time)}
+          format={(n) => (n > 0 && n < 10 ? n.toFixed(1) : grouped(Math.round(n)))}
+        />
+        <Plot
+          title="99 of 100 writes take at most"
+          members={members}
+          of={({ writeP99Us }) => writeP99Us / 1_000}
+          format={milliseconds}
+        />
+        <Plot
+          title="99 of 100 log writes take at most"
+          members={members}
+          of={({ fsyncP99Us }) => fsyncP99Us / 1_000}
+          format={milliseconds}
+        />
+        <Plot title="Memory" members={members} of={({ memoryBytes }) => memoryBytes} format={bytes} />
+      </div>
+    </>
+  );
+}
+
+/** 0 means that nothing was measured. */
+const milliseconds = (ms: number): string => (ms === 0 ? "–" : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
+
+function outlook(members: readonly MemberVitals[], leader: MemberVitals): string {
+  const voters = members.filter(({ member }) => !member.isLearner);
+  const spare = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
+  const next =
+    spare > 0
+      ? `If ${spare === 1 ? "one member fails" : `${spare} members fail`}, the cluster goes on.`
+      : "If one more member fails, the cluster stops.";
+  return `${nameOf(leader)} leads. ${next}`;
+}
+
+/** How far behind a member is, on a scale of powers of ten: 0 is far behind, 1 has everything. */
+const place = (behind: number): number => 1 - Math.min(1, Math.log10(1 + Math.max(0, behind)) / 5);
+const MARKS = [10_000, 1_000, 100, 10];
+
+function Members({
+  members,
+  leader,
+}: {
+  readonly members: readonly MemberVitals[];
+  readonly leader: MemberVitals | undefined;
+}) {
+  const { isEtcd } = useSession();
+  const last = leader?.now?.lastIndex ?? Math.max(...members.map(({ now }) => now?.lastIndex ?? 0));
+  return (
+    <table class="sheet members">
+      <thead>
+        <tr>
+          <th>member</th>
+          <th>
+            <span class="scale">
+              {MARKS.map((mark) => (
+                <span key={mark} style={{ left: `${100 * place(mark)}%` }}>
+                  {grouped(mark)} behind
+                </span>
+              ))}
+            </span>
+          </th>
+          <th>log write, p99</th>
+          <th>memory</th>
+          <th>data</th>
+          <th>runs for</th>
+        </tr>
+      </thead>
+      <tbody>
+        {members.map((vitals, i) => {
+          const { member, now, error, version } = vitals;
+          // If the member does not answer, the leader still knows its last index.
+          const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
+          const behind = Math.max(0, last - index);
+          const how = error === undefined ? `${many(behind, "entry", "entries")} behind` : "does not answer";
+          return (
+            <tr key={String(member.id)} class={`m${i % 5}`}>
+              <td>
+                <i aria-hidden="true" />
+                <b>{nameOf(vitals)}</b>
+                {vitals === leader && <span class="chip leads">leads</span>}
+                {member.isLearner && <span class="chip">learner</span>}
+                <small>{member.clientUrls[0]?.replace(/^\w+:\/\//, "")}</small>
+              </td>
+              <td>
+                <span class="lane" role="img" aria-label={how}>
+                  <span style={{ width: `${100 * place(behind)}%` }} />
+                  {(error !== undefined || behind > 10) && <em>{how}</em>}
+                </span>
+              </td>
+              {now === undefined ? (
+                <td colSpan={4} class="soft">
+                  {error}
+                </td>
+              ) : (
+                <>
+                  <td data-head="log write">{isEtcd ? "–" : milliseconds(now.fsyncP99Us / 1_000)}</td>
+                  <td data-head="memory">{isEtcd ? "–" : bytes(now.memoryBytes)}</td>
+                  <td data-head="data">
+                    {bytes(now.dbSizeInUseBytes)}
+                    {now.quotaBytes > 0 && (
+                      <meter
+                        min={0}
+                        max={now.quotaBytes}
+                        high={now.quotaBytes * 0.8}
+                        value={now.dbSizeInUseBytes}
+                        aria-label={`of ${bytes(now.quotaBytes)}`}
+                      />
+                    )}
+                  </td>
+                  <td data-head="runs for">
+                    {isEtcd || now.startedAt === 0 ? "–" : duration(now.time - now.startedAt)}
+                    <small>{version}</small>
+                  </td>
+                </>
+              )}
+            </tr>
+          );
+        })}
+      </tbody>
+    </table>
+  );
+}
+
+interface PlotProps {
+  readonly title: string;
+  readonly members: readonly MemberVitals[];
+  readonly leaderOnly?: boolean;
+  readonly of: (now: Sample, before: Sample) => number;
+  readonly format: (value: number) => string;
+}
+
+const [WIDTH, HEIGHT] = [300, 90];
+
+function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
+  const lines = members.map(({ samples }) =>
+    samples.slice(1).map((now, i) => ({ time: now.time, value: Math.max(0, of(now, samples[i]!)) || 0 })),
+  );
+  const shownLines = leaderOnly ? lines.map((line, i) => (members[i]!.now?.isLeader === 1 ? line : [])) : lines;
+  const points = shownLines.flat();
+  const top = Math.max(1e-9, ...points.map(({ value }) => value));
+  const [from, to] = [Math.min(...points.map(({ time }) => time)), Math.max(...points.map(({ time }) => time))];
+  const x = (time: number): number => (to === from ? 0 : ((time - from) / (to - from)) * WIDTH);
+  const newest = shownLines.map((line, i) => (members[i]!.now === undefined ? 0 : (line.at(-1)?.value ?? 0)));
+  const worst = newest.indexOf(Math.max(...newest));
+  const clock = (time: number): string => timeOfDay(time).slice(0, 5);
+  return (
+    <figure class="plot">
+      <figcaption>{title}</figcaption>
+      <p>
+        <b>{format(newest[worst] ?? 0)}</b>
+        {members.length > 1 && !leaderOnly && <span class="soft"> on {nameOf(members[worst]!)}</span>}
+      </p>
+      <svg
+        viewBox={`0 -4 ${WIDTH} ${HEIGHT + 8}`}
+        preserveAspectRatio="none"
+        role="img"
+        aria-label={`${title}: at most ${format(top)}`}
+      >
+        <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
+        {shownLines.map((line, i) => (
+          <path
+            key={i}
+            class={`m${i % 5}`}
+            d={line
+              .map(
+                ({ time, value }, n) =>
+                  `${n === 0 ? "M" : "L"}${x(time).toFixed(1)} ${(HEIGHT * (1 - value / top)).toFixed(1)}`,
+              )
+              .join("")}
+          />
+        ))}
+      </svg>
+      {points.length > 0 && (
+        <p class="soft small ends">
+          <span>{clock(from)}</span>
+          <span>up to {format(top)}</span>
+          <span>{clock(to)}</span>
+        </p>
+      )}
+    </figure>
+  );
+}

@@ -1,0 +1,223 @@
+/** The editor for a value. It overwrites a change by somebody else only if the user agrees. */
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import type { StoredKeyValue } from "../client/kv.ts";
+import { SideBySide } from "./diff.tsx";
+import { type Gap, gapOf, isJson, layOut, mistakeIn, onOneLine } from "./json.ts";
+import { useSession } from "./session.tsx";
+import { readable, toAddress } from "./text.ts";
+
+/** Browsers lay out all lines of a text field at once. With a longer text, they would stop answering for a while. */
+const FIELD_MAX = 131_072;
+
+export interface ValueDraft {
+  readonly text: string;
+  /** The revision of the value that the user saw when the edit began, or after the last conflict. 0: there was none. */
+  readonly seen: number;
+  /** The text when the edit began. */
+  readonly before: string;
+  /** How to write the JSON again. Undefined: as it is in the editor. */
+  readonly gap: Gap | undefined;
+  /**
+   * The line ends of the stored value. A text field turns them all into `\n`, so the editor restores them when it
+   * saves. `undefined` if the text field cannot hold the value, so that it is edited as a file.
+   */
+  readonly lineEnd: "\n" | "\r\n" | undefined;
+}
+
+export function draftOf(seen: StoredKeyValue | undefined): ValueDraft {
+  const revision = seen?.modRevision ?? 0;
+  const text = seen === undefined ? "" : readable(seen.value);
+  if (text === undefined || text.length > FIELD_MAX)
+    return { text: "", before: "", seen: revision, gap: undefined, lineEnd: undefined };
+  const plain = text.replaceAll("\r\n", "\n");
+  const lineEnd = text === plain ? "\n" : "\r\n";
+  const gap = isJson(plain) ? gapOf(plain) : undefined;
+  const before = gap === undefined ? plain : layOut(plain);
+  const fits = before.length <= FIELD_MAX && plain.replaceAll("\n", lineEnd) === text && !plain.includes("\r");
+  return { text: before, before, seen: revision, gap, lineEnd: fits ? lineEnd : undefined };
+}
+
+const writtenAs = ({ text, gap, lineEnd }: ValueDraft, isValid: boolean): string =>
+  gap !== undefined && isValid ? onOneLine(text, gap) : text.replaceAll("\n", lineEnd!);
+
+/**
+ * What somebody has written and not saved, by the addresses of the keys. It stays while the page shows another key or
+ * part, and when the page is loaded again.
+ */
+const drafts = new Map<string, ValueDraft>();
+const STORED = "drafts";
+try {
+  for (const [key, draft] of JSON.parse(sessionStorage.getItem(STORED) ?? "[]")) drafts.set(key, draft);
+  sessionStorage.removeItem(STORED);
+} catch {
+  // The browser keeps nothing for this page.
+}
+addEventListener("beforeunload", (event) => {
+  // The browser forgets the text if this tab is closed.
+  if (drafts.size > 0) event.preventDefault();
+});
+addEventListener("pagehide", () => {
+  try {
+    // Also without drafts: the browser may bring this page back later, and then older ones would still be there.
+    sessionStorage.setItem(STORED, JSON.stringify([...drafts]));
+  } catch {
+    // There is no room, or the browser keeps nothing.
+  }
+});
+export const forgetDrafts = (): void => drafts.clear();
+
+/** The draft of a key, which is kept until it is saved or given up. */
+export function useDraft(address: string): readonly [ValueDraft | undefined, (draft: ValueDraft | undefined) => void] {
+  const [draft, setDraft] = useState(drafts.get(address));
+  const change = (next: ValueDraft | undefined): void => {
+    setDraft(next);
+    if (next === undefined || next.text === next.before) drafts.delete(address);
+    else drafts.set(address, next);
+  };
+  return [draft, change];
+}
+
+interface EditorProps {
+  readonly draft: ValueDraft;
+  readonly newest: StoredKeyValue | undefined;
+  readonly isWriting: boolean;
+  readonly change: (draft: ValueDraft | undefined) => void;
+  readonly save: (seen: number, value: Uint8Array | string) => void;
+}
+
+export function Editor({ draft, newest, isWriting, change, save }: EditorProps) {
+  const { isOld } = useSession();
+  const { text, seen, before, lineEnd } = draft;
+  const [asks, setAsks] = useState(false);
+  /** What the chosen file holds, if the value is edited as a file. */
+  const [file, setFile] = useState<Uint8Array>();
+  const field = useRef<HTMLTextAreaElement>(null);
+  const hasMoved = seen !== (newest?.modRevision ?? 0);
+  const theirs = hasMoved && newest !== undefined ? draftOf(newest) : undefined;
+  // A value may have a megabyte.
+  const isValid = useMemo(() => isJson(text), [text]);
+  const wasValid = useMemo(() => isJson(before), [before]);
+  const isBroken = wasValid && !isValid;
+  const mistake = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? mistakeIn(text) : undefined;
+  const mayNot = hasMoved || isOld || (lineEnd === undefined && file === undefined);
+  const write = (isSure: boolean): void => {
+    if (mayNot) return;
+    const breaks = !isSure && (file === undefined ? isBroken : holdsJson(newest?.value) && !holdsJson(file));
+    setAsks(breaks);
+    if (!breaks) save(seen, file ?? writtenAs(draft, isValid));
+  };
+  return (
+    <form onSubmit={(event) => event.preventDefault()}>
+      {lineEnd === undefined ? (
+        <>
+          <p class="soft">This value is too long for a text field, or not plain text. So edit it as a file.</p>
+          {newest !== undefined && <Download kv={newest} />}
+          <p>
+            <label>
+              Put from a file{" "}
+              <input
+                type="file"
+                onChange={async ({ currentTarget: { files } }) => {
+                  setAsks(false);
+                  setFile(files?.[0] && new Uint8Array(await files[0].arrayBuffer()));
+                }}
+              />
+            </label>
+          </p>
+        </>
+      ) : (
+        <textarea
+          ref={field}
+          aria-label="The new value"
+          spellcheck={false}
+          value={text}
+          onInput={({ currentTarget }) => {
+            setAsks(false);
+            change({ ...draft, text: currentTarget.value });
+          }}
+          onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && write(false)}
+        />
+      )}
+      {hasMoved && (
+        <div class="banner" role="alert">
+          <p>
+            {newest === undefined ? "Somebody has deleted this key since." : "Somebody has changed this key since."}
+          </p>
+          {lineEnd !== undefined && theirs?.lineEnd !== undefined && <SideBySide theirs={theirs.text} yours={text} />}
+          <button type="button" onClick={() => change({ ...draft, seen: newest?.modRevision ?? 0 })}>
+            Keep mine
+          </button>
+          <button type="button" onClick={() => change(file === undefined ? theirs : undefined)}>
+            Take theirs
+          </button>
+        </div>
+      )}
+      {mistake !== undefined && (
+        <Place
+          text={text}
+          {...mistake}
+          show={() => {
+            field.current!.focus();
+            field.current!.setSelectionRange(mistake.at, mistake.at + 1);
+          }}
+        />
+      )}
+      {asks && (isBroken || file !== undefined) && (
+        <p class="banner" role="alert">
+          This key held JSON. What you have written is none, so programs may not understand it.{" "}
+          <button type="button" onClick={() => write(true)}>
+            Save it all the same
+          </button>
+        </p>
+      )}
+      <div class="bar">
+        <button type="button" class="main" disabled={mayNot} onClick={() => write(false)}>
+          {isWriting ? "Saving …" : "Save"}
+        </button>
+        <button type="button" onClick={() => change(undefined)}>
+          Cancel
+        </button>
+      </div>
+    </form>
+  );
+}
+
+const holdsJson = (value: Uint8Array | undefined): boolean => value !== undefined && isJson(readable(value) ?? "");
+
+function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
+  // With this type, browsers never show the value as a page.
+  const url = useMemo(
+    () => URL.createObjectURL(new Blob([value as Uint8Array<ArrayBuffer>], { type: "application/octet-stream" })),
+    [value],
+  );
+  useEffect(() => () => URL.revokeObjectURL(url), [url]);
+  return (
+    <a href={url} download={toAddress(key).replace(/.*\//, "") || "value"}>
+      Save as a file
+    </a>
+  );
+}
+
+interface PlaceProps {
+  readonly text: string;
+  readonly at: number;
+  readonly wants: string;
+  readonly show: () => void;
+}
+
+/** The line with the mistake. */
+function Place({ text, at, wants, show }: PlaceProps) {
+  const start = text.lastIndexOf("\n", at - 1) + 1;
+  const line = text.slice(0, at).split("\n").length;
+  const [letter = "", ...rest] = text.slice(at, at + 20).split("\n", 1)[0]!;
+  return (
+    <p class="mistake" role="status">
+      This is no JSON. Line {line} needs {wants} here:{" "}
+      <button type="button" class="link mono" onClick={show}>
+        {text.slice(Math.max(start, at - 30), at)}
+        <mark>{letter.trim() || "⏎"}</mark>
+        {rest}
+      </button>
+    </p>
+  );
+}

@@ -1,0 +1,289 @@
+/** A folder: deletes its keys, and puts back those that were deleted after an earlier revision. */
+import { useEffect, useRef, useState } from "preact/hooks";
+import { compareBytes, EMPTY } from "../base/bytes.ts";
+import type { Client } from "../client/client.ts";
+import type { StoredKeyValue } from "../client/kv.ts";
+import { compare, op } from "../client/txn.ts";
+import { following, prefixEnd } from "../protocol/range.ts";
+import { Title } from "./key.tsx";
+import { Trouble, useFocus, useSession } from "./session.tsx";
+import { grouped, many, NO_KEY, toAddress } from "./text.ts";
+
+/** etcd takes at most 128 operations in a transaction, and 1.5 MiB. */
+const KEYS_AT_ONCE = 100;
+const BYTES_AT_ONCE = 1 << 20;
+/** How many keys are counted or deleted at once. */
+const GROUP_MAX = 1_000;
+/** A member refuses reads while more than 16 MiB of answers are on their way. Ten values of 1.5 MiB fit. */
+const READS_AT_ONCE = 10;
+
+/** Keys that were on a lease are not put back, because without their lease they would stay for ever. */
+const NOTHING = { looked: 0, gone: 0, leased: 0 };
+
+interface FolderProps {
+  readonly name: Uint8Array;
+  /** Hears the revision of each change that is made here. */
+  readonly changed: (revision: number) => void;
+}
+
+interface Work extends FolderProps {
+  readonly client: Client;
+  readonly signal: AbortSignal;
+}
+
+/** The keys after one and up to another one. Without these two, it is the whole folder. */
+interface Part {
+  readonly after?: Uint8Array;
+  readonly last?: Uint8Array;
+  readonly revision?: number;
+}
+
+/** Reads the names of keys in groups. */
+async function* groups({ client, name, signal }: Work, limit: number, { after = EMPTY, last, revision }: Part = {}) {
+  for (let more = true; more; ) {
+    const level = await client.level(name, { separator: NO_KEY, after, limit, revision, signal });
+    const all = level.entries.map(({ key }) => key);
+    const keys = last === undefined ? all : all.filter((key) => compareBytes(key, last) <= 0);
+    if (keys.length > 0) yield { after, keys };
+    after = keys.at(-1) ?? after;
+    more = level.more && keys.length === all.length;
+  }
+}
+
+/** Reads the names that a part had, and finds those that do not exist now. */
+async function* goneOf(work: Work, part: Part) {
+  const find = (key: Uint8Array) => op.get(key, { countOnly: true });
+  for await (const { keys } of groups(work, KEYS_AT_ONCE, part)) {
+    const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
+    const { results } = await finds.commit();
+    yield { looked: keys.length, gone: keys.filter((_, i) => results[i]?.count === 0) };
+  }
+}
+
+/** The keys that were on no lease. */
+async function unleased({ client, signal }: Work, keys: readonly Uint8Array[], revision?: number, keysOnly = false) {
+  const found: StoredKeyValue[] = [];
+  for (let i = 0; i < keys.length; i += READS_AT_ONCE) {
+    const gets = keys.slice(i, i + READS_AT_ONCE).map((key) => client.get(key, { revision, keysOnly, signal }));
+    for (const { kvs } of await Promise.all(gets)) found.push(...kvs.filter(({ lease }) => lease === 0n));
+  }
+  return found;
+}
+
+/** The bytes that a key takes in a transaction. Its name is there twice: in the condition and in the put. */
+const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
+
+/** Writes only keys that still do not exist. */
+async function putBack({ client, signal, changed }: Work, kvs: readonly StoredKeyValue[]): Promise<number> {
+  let count = 0;
+  for (let left = kvs; left.length > 0; ) {
+    let [size, bytes] = [0, 0];
+    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= BYTES_AT_ONCE)) {
+      bytes += sizeOf(left[size]!);
+      size += 1;
+    }
+    const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
+    const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
+    const { results, header } = await puts.commit();
+    changed(header.revision);
+    count += results.filter(({ succeeded }) => succeeded).length;
+    left = left.slice(size);
+  }
+  return count;
+}
+
+/** Puts back what is gone. Tells how many keys are back so far, and returns their number. */
+async function restore(work: Work, parts: readonly Part[], tell: (count: number) => void): Promise<number> {
+  let count = 0;
+  for (const part of parts) {
+    for await (const { gone } of goneOf(work, part)) {
+      count += await putBack(work, await unleased(work, gone, part.revision));
+      tell(count);
+    }
+  }
+  return count;
+}
+
+const areBack = (count: number): string => `${many(count, "key")} ${count === 1 ? "is" : "are"} back`;
+
+/** What the work in a folder needs. The work ends when the folder leaves the page. */
+function useWork(folder: FolderProps, failed: () => void) {
+  const { client } = useSession();
+  const [error, setError] = useState<Error>();
+  const over = useRef(new AbortController());
+  useEffect(() => () => over.current.abort(), []);
+  const { signal } = over.current;
+  const run = async (task: () => Promise<void>): Promise<void> => {
+    setError(undefined);
+    try {
+      await task();
+    } catch (reason) {
+      if (signal.aborted) return;
+      setError(reason as Error);
+      failed();
+    }
+  };
+  const place = useRef<HTMLDivElement>(null);
+  // Who presses Enter twice deletes nothing.
+  useFocus(place, "button:not(.danger)");
+  return { error, run, place, work: { ...folder, client, signal } };
+}
+
+/** What was deleted, by folder, with the revisions before. So "Undo" is still there when somebody comes back. */
+export const deletions = new Map<string, { readonly count: number; readonly parts: readonly Part[] }>();
+
+/** A folder as it is now. */
+export function Folder({ name, changed }: FolderProps) {
+  const { mayWrite } = useSession();
+  const folder = toAddress(name);
+  const before = deletions.get(folder);
+  const [count, setCount] = useState(before?.count ?? 0);
+  const [step, setStep] = useState<"idle" | "counts" | "asks" | "deletes" | "done" | "writes">(
+    before ? "done" : "idle",
+  );
+  /** How many of the deleted keys are back. */
+  const [back, setBack] = useState<number>();
+  const { error, run, place, work } = useWork({ name, changed }, () =>
+    setStep(deletions.has(folder) ? "done" : "idle"),
+  );
+
+  /** Counts the keys, and deletes them if `deletes`. */
+  const go = (deletes: boolean): Promise<void> =>
+    run(async () => {
+      setStep(deletes ? "deletes" : "counts");
+      setBack(undefined);
+      let done = 0;
+      setCount(done);
+      // A member applies each deletion at once, so the groups must be small.
+      for await (const { after, keys } of groups(work, GROUP_MAX)) {
+        if (deletes) {
+          const last = keys.at(-1)!;
+          const { header } = await work.client.delete(keys[0]!, { rangeEnd: following(last), signal: work.signal });
+          const parts = [...(deletions.get(folder)?.parts ?? []), { after, last, revision: header.revision - 1 }];
+          deletions.set(folder, { count: done + keys.length, parts });
+          changed(header.revision);
+        }
+        done += keys.length;
+        setCount(done);
+      }
+      setStep(deletes ? "done" : "asks");
+    });
+  const undo = (): Promise<void> =>
+    run(async () => {
+      setStep("writes");
+      await restore(work, deletions.get(folder)!.parts, setBack);
+      deletions.delete(folder);
+      setStep("idle");
+    });
+
+  return (
+    <div class="one" ref={place}>
+      <Title value={name} />
+      <p class="facts">A folder: all keys that begin with this.</p>
+      <Trouble error={error} />
+      {step === "counts" && <p role="status">{many(count, "key")} so far …</p>}
+      {step === "asks" && (
+        <div class="banner" role="status">
+          <p>
+            <b>This deletes {many(count, "key")}.</b> Programs will no longer find them. You can put them back later,
+            until the history is compacted. But keys on a lease do not come back.
+          </p>
+          <button type="button" class="danger" onClick={() => go(true)}>
+            Delete {many(count, "key")}
+          </button>
+          <button type="button" onClick={() => setStep("idle")}>
+            Keep them
+          </button>
+        </div>
+      )}
+      {(step === "deletes" || step === "done") && (
+        <p role="status">
+          {many(count, "key")} {count === 1 ? "is" : "are"} deleted{step === "deletes" ? " …" : "."}
+        </p>
+      )}
+      {back !== undefined && (
+        <p role="status">
+          {`${areBack(back)}${step === "writes" ? " …" : "."}`}
+          {step === "idle" && back < count && " The others were on a lease, or exist again."}
+        </p>
+      )}
+      {step === "done" && (
+        <button type="button" onClick={undo}>
+          Undo
+        </button>
+      )}
+      {step === "idle" && mayWrite(name, prefixEnd(name)) && (
+        <button type="button" onClick={() => go(false)}>
+          Delete this folder
+        </button>
+      )}
+    </div>
+  );
+}
+
+interface PastFolderProps extends FolderProps {
+  readonly revision: number;
+  /** Hears what was put back. */
+  readonly restored: (what: string) => void;
+}
+
+export function PastFolder({ name, revision, changed, restored }: PastFolderProps) {
+  const { mayWrite } = useSession();
+  const [found, setFound] = useState<typeof NOTHING>();
+  const [step, setStep] = useState<"idle" | "looks" | "found" | "writes">("idle");
+  /** How many keys were put back since the last search. */
+  const [back, setBack] = useState<number>();
+  const { error, run, place, work } = useWork({ name, changed }, () => {
+    // Some keys may be back already.
+    setFound(undefined);
+    setStep("idle");
+  });
+
+  const look = (): Promise<void> =>
+    run(async () => {
+      setStep("looks");
+      setBack(undefined);
+      let so = NOTHING;
+      for await (const { looked, gone } of goneOf(work, { revision })) {
+        const free = (await unleased(work, gone, revision, true)).length;
+        so = { looked: so.looked + looked, gone: so.gone + free, leased: so.leased + gone.length - free };
+        setFound(so);
+      }
+      setStep("found");
+    });
+  const write = (): Promise<void> =>
+    run(async () => {
+      setStep("writes");
+      const count = await restore(work, [{ revision }], setBack);
+      deletions.delete(toAddress(name));
+      restored(areBack(count));
+    });
+
+  return (
+    <div class="one" ref={place}>
+      <Title value={name} />
+      <p class="facts">The folder at revision {grouped(revision)}</p>
+      <Trouble error={error} />
+      {step === "idle" && (
+        <button type="button" onClick={look}>
+          Find what is gone
+        </button>
+      )}
+      {found !== undefined && (
+        <p>
+          {grouped(found.gone)} of {many(found.looked, "key")} {found.gone === 1 ? "is" : "are"} gone.
+          {found.leased > 0 && ` ${many(found.leased, "more")} ended with a lease, and cannot come back.`}
+        </p>
+      )}
+      {step === "found" && found!.gone > 0 && mayWrite() && (
+        <>
+          <button type="button" class="main" onClick={write}>
+            Put back {many(found!.gone, "key")}
+          </button>
+          <p class="soft small">Keys that exist now stay as they are.</p>
+        </>
+      )}
+      {back !== undefined && <p role="status">{`${areBack(back)}${step === "writes" ? " …" : "."}`}</p>}
+    </div>
+  );
+}

@@ -1,0 +1,57 @@
+/** What is wrong, the worst first, with a command that helps. */
+import { useRef, useState } from "preact/hooks";
+import type { Finding } from "../health/checks.ts";
+import { useSession } from "./session.tsx";
+
+/** If several members have the same problem, it is shown once, with their names. */
+export function Findings({ found }: { readonly found: readonly Finding[] }) {
+  const { isEtcd } = useSession();
+  const groups = [...new Set(found.map(({ id }) => id))].map((id) => found.filter((each) => each.id === id));
+  return (
+    <ul class="sheet findings">
+      {groups.map(([first, ...others]) => (
+        <li key={first!.id} class={first!.severity}>
+          <b>{sentence(first!)}</b>
+          {others.length > 0 && (
+            <span class="soft"> The same is true of {others.map(({ member }) => member).join(" and ")}.</span>
+          )}
+          <p class="soft">{first!.action}</p>
+          {/* The commands are for members of quorate. */}
+          {[...new Set(isEtcd ? [] : [first!, ...others].map(({ command }) => command))].map((command) => (
+            <Command
+              key={command}
+              text={command}
+              on={[first!, ...others]
+                .filter((each) => each.command === command)
+                .flatMap(({ on }) => on ?? [])
+                .join(", ")}
+            />
+          ))}
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+/** Begins the text with a capital letter, but does not change the name of a member. */
+export const sentence = ({ text, member }: Finding): string =>
+  `${member !== undefined && text.startsWith(member) ? text : text[0]!.toUpperCase() + text.slice(1)}.`;
+
+export function Command({ text, on = "" }: { readonly text: string; readonly on?: string }) {
+  const code = useRef<HTMLElement>(null);
+  const [isCopied, setCopied] = useState(false);
+  const copy = (): void => {
+    // Browsers offer `navigator.clipboard` only to pages that came over HTTPS or from this machine.
+    getSelection()?.selectAllChildren(code.current!);
+    setCopied(document.execCommand("copy"));
+  };
+  return (
+    <div class="command">
+      <code ref={code}>{text}</code>
+      <button type="button" onClick={copy}>
+        {isCopied ? "Copied" : "Copy"}
+      </button>
+      {on !== "" && <span class="soft small">on {on}</span>}
+    </div>
+  );
+}

@@ -1,0 +1,473 @@
+/** One key: its value and its history. */
+import { useEffect, useRef, useState } from "preact/hooks";
+import { StoreError } from "../base/errors.ts";
+import type { Client } from "../client/client.ts";
+import type { StoredKeyValue } from "../client/kv.ts";
+import { compare, op } from "../client/txn.ts";
+import type { WatchEvent } from "../client/watch.ts";
+import { Difference } from "./diff.tsx";
+import { draftOf, Editor, useDraft } from "./editor.tsx";
+import { Command } from "./health-issues.tsx";
+import type { Revisions } from "./revision-picker.tsx";
+import { type Moment, timeOf } from "./revision-times.ts";
+import { persist, Trouble, useFocus, useSession } from "./session.tsx";
+import { BYTES_MAX, bytes, grouped, hex, keyName, many, readable, shown, toAddress } from "./text.ts";
+
+/** The page reads and draws this many versions at first, and this many more at each click. */
+const VERSIONS_AT_ONCE = 10;
+/** While the page follows a key, it remembers this many versions. */
+const VERSIONS_MAX = 100;
+/** The page shows at most this much of a text. */
+const LETTERS_MAX = 65_536;
+
+/** For a shell. */
+const quoted = (word: string): string => (/^[\w./:@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+interface KeyDetails {
+  /** `undefined`: the key does not exist. */
+  readonly kv: StoredKeyValue | undefined;
+  /** Newest first. */
+  readonly history: readonly WatchEvent[];
+  /** Reads older versions. */
+  readonly more: () => Promise<void>;
+}
+
+interface Reading {
+  readonly isEtcd: boolean;
+  /** The member has no leader, so it can only say what it has itself. */
+  readonly serializable: boolean;
+  readonly signal: AbortSignal;
+}
+
+/** Reads the key and the newest part of its history, and then follows the key. */
+async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (known: KeyDetails) => void) {
+  const { isEtcd, serializable, signal } = reading;
+  const { header, kvs } = await client.get(key, { serializable, signal });
+  let [kv] = kvs;
+  let history: readonly WatchEvent[] = [];
+  const more = async (newest = history.at(-1)?.prevKv): Promise<void> => {
+    const older = await versionsOf(client, newest, reading);
+    history = [...history, ...older];
+    tell({ kv, history, more });
+  };
+  tell({ kv, history, more });
+  let startRevision = 1;
+  // A watch that begins in the past reads all versions of the key, and with an etcd all changes of all keys.
+  if (isEtcd || (kv?.version ?? 0) > VERSIONS_AT_ONCE) {
+    await more(kv);
+    startRevision = header.revision + 1;
+  } else {
+    const deletion = await deletionOf(client, key, header.revision, reading);
+    if (deletion?.prevKv !== undefined && deletion.prevKv.version > VERSIONS_AT_ONCE) {
+      await more(kv);
+      history = [...history, deletion];
+      await more();
+      startRevision = header.revision + 1;
+    }
+  }
+  for (;;) {
+    try {
+      const options = { startRevision, prevKv: true, requireLeader: !serializable, signal };
+      for await (const { events } of client.watch(key, options)) {
+        history = [...[...events].reverse(), ...history].slice(0, VERSIONS_MAX);
+        const [newest] = history;
+        if (newest !== undefined && newest.kv.modRevision >= (kv?.modRevision ?? 0)) {
+          kv = newest.type === "put" ? newest.kv : undefined;
+        }
+        tell({ kv, history, more });
+      }
+      return;
+    } catch (error) {
+      if (!StoreError.is(error, "COMPACTED")) throw error;
+      startRevision = Number(error.details.compactRevision) + 1;
+    }
+  }
+}
+
+/** The last deletion of a key, up to `last`. The member sends none of the values that the key had before. */
+async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: Reading) {
+  let deletion: WatchEvent | undefined;
+  for (let startRevision = 1; ; ) {
+    try {
+      const watch = client.watch(key, {
+        startRevision,
+        noPut: true,
+        prevKv: true,
+        requireLeader: !serializable,
+        signal,
+      });
+      await watch.opened();
+      watch.requestProgress();
+      for await (const { events, revision } of watch) {
+        deletion = events.findLast(({ kv }) => kv.modRevision <= last) ?? deletion;
+        if (revision >= last) return deletion;
+      }
+      return deletion;
+    } catch (error) {
+      if (!StoreError.is(error, "COMPACTED")) throw error;
+      startRevision = Number(error.details.compactRevision) + 1;
+    }
+  }
+}
+
+/** Reads the next older versions of a key one by one, at most back to its creation. */
+async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { serializable, signal }: Reading) {
+  const events: WatchEvent[] = [];
+  for (let kv = newest; kv !== undefined && events.length < VERSIONS_AT_ONCE; ) {
+    let prevKv: StoredKeyValue | undefined;
+    if (kv.version > 1) {
+      try {
+        [prevKv] = (await client.get(kv.key, { revision: kv.modRevision - 1, serializable, signal })).kvs;
+      } catch (error) {
+        if (!StoreError.is(error, "COMPACTED")) throw error;
+      }
+    }
+    events.push({ type: "put", kv, ...(prevKv === undefined ? {} : { prevKv }) });
+    kv = prevKv;
+  }
+  return events;
+}
+
+/**
+ * Writes the value, or deletes the key if `value` is `undefined`. Returns the revision, or `undefined` if the key has
+ * changed since `seen`.
+ */
+async function save(client: Client, key: Uint8Array, seen: number, value: Uint8Array | string | undefined) {
+  const change = value === undefined ? op.delete(key) : op.put(key, value, seen === 0 ? {} : { ignoreLease: true });
+  const { succeeded, header } = await client
+    .txn()
+    .if(compare.modRevision(key, "=", seen))
+    .then(change)
+    .commit();
+  return succeeded ? header.revision : undefined;
+}
+
+interface KeyViewProps {
+  readonly name: Uint8Array;
+  readonly past: number | undefined;
+  readonly revisions: Revisions | undefined;
+  /** Hears the revision of each change that is made here. */
+  readonly changed: (revision: number) => void;
+  /** Hears what was put back while the page shows the past. */
+  readonly restored: (what: string) => void;
+}
+
+export function KeyView({ name: key, past, revisions, changed, restored }: KeyViewProps) {
+  const { moments = [], ownCommand } = revisions ?? {};
+  const { client, mayWrite, isOld, isHushed, isEtcd } = useSession();
+  const [known, setKnown] = useState<KeyDetails>();
+  const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
+  const [error, setError] = useState<Error>();
+  /** The page cannot read the key. It goes on trying. */
+  const [trouble, setTrouble] = useState<Error>();
+  const [isWriting, setWriting] = useState(false);
+  const [asksDelete, setAsksDelete] = useState(false);
+  const [reveals, setReveals] = useState(false);
+  const [form, setForm] = useState<"text" | "bytes">("text");
+  const [draft, setDraft] = useDraft(toAddress(key));
+  const place = useRef<HTMLDivElement>(null);
+  useFocus(place, "textarea, [aria-label=Value] .bar > button");
+
+  useEffect(() => {
+    const over = new AbortController();
+    const tell = (now: KeyDetails): void => {
+      setKnown(now);
+      setTrouble(undefined);
+    };
+    const reading = { isEtcd, serializable: isOld, signal: over.signal };
+    void persist(() => follow(client, key, reading, tell), over.signal, setTrouble);
+    return () => over.abort();
+  }, [client, isOld]);
+  useEffect(() => {
+    const over = new AbortController();
+    setOld(undefined);
+    if (past !== undefined) {
+      client.get(key, { revision: past, serializable: isOld, signal: over.signal }).then(
+        ({ kvs: [kv] }) => setOld({ kv }),
+        (reason: Error) => over.signal.aborted || setError(reason),
+      );
+    }
+    return () => over.abort();
+  }, [client, past, isOld]);
+
+  const newest = known?.kv;
+  const kv = past === undefined ? newest : old?.kv;
+  const mayEdit = mayWrite(key);
+  const write = async (value: Uint8Array | string | undefined, seen = newest?.modRevision ?? 0): Promise<boolean> => {
+    // Over a slow line, people click twice.
+    if (isWriting) return false;
+    setWriting(true);
+    setError(undefined);
+    try {
+      const revision = await save(client, key, seen, value);
+      if (revision !== undefined) {
+        changed(revision);
+        if (past !== undefined) restored("The value is back");
+        return true;
+      }
+      const why = "Somebody else has changed this key in the meantime.";
+      setError(new Error(`${why} Nothing was written: compare, then save again.`));
+    } catch (reason) {
+      setError(reason as Error);
+    } finally {
+      setWriting(false);
+    }
+    return false;
+  };
+  if (known === undefined || (past !== undefined && old === undefined)) {
+    return (
+      <div class="one">
+        <Title value={key} />
+        <Trouble error={trouble ?? error} />
+        {(trouble ?? error) === undefined && <p class="soft">Reading …</p>}
+      </div>
+    );
+  }
+  return (
+    <div class="one" ref={place}>
+      <Title value={key} />
+      <Facts name={key} kv={kv} past={past} moments={moments} />
+      {kv !== undefined && past === undefined && readable(key) !== undefined && (
+        <details class="soft">
+          <summary>In a terminal</summary>
+          <Command text={`${ownCommand ?? "quorate"} get ${quoted(keyName(key))} --endpoints ${location.host}`} />
+        </details>
+      )}
+      <Trouble error={trouble ?? error} />
+      <div class="pair">
+        <section aria-label="Value">
+          <div class="bar">
+            <h2>Value</h2>
+            {draft === undefined && kv !== undefined && (
+              <div class="choice" role="group" aria-label="Show the value as">
+                {(["text", "bytes"] as const).map((each) => (
+                  <button key={each} type="button" aria-pressed={form === each} onClick={() => setForm(each)}>
+                    {each === "text" ? "Text" : "Bytes"}
+                  </button>
+                ))}
+              </div>
+            )}
+            {draft === undefined && mayEdit && past === undefined && (
+              <button
+                type="button"
+                class={newest === undefined ? "main" : ""}
+                onClick={() => setDraft(draftOf(newest))}
+              >
+                {newest === undefined ? "Create" : "Edit"}
+              </button>
+            )}
+            {draft === undefined && mayEdit && past === undefined && newest !== undefined && !asksDelete && (
+              <button type="button" onClick={() => setAsksDelete(true)}>
+                Delete
+              </button>
+            )}
+            {mayEdit && past !== undefined && kv !== undefined && kv.modRevision !== newest?.modRevision && (
+              <button type="button" onClick={() => write(kv.value)}>
+                Put back
+              </button>
+            )}
+          </div>
+          {asksDelete && newest !== undefined && (
+            <p class="banner" role="status">
+              Programs will no longer find this key. You can put it back later, until its history is compacted.{" "}
+              <button
+                type="button"
+                onClick={async () => {
+                  if (await write(undefined)) setAsksDelete(false);
+                }}
+              >
+                Delete this key
+              </button>
+              <button type="button" onClick={() => setAsksDelete(false)}>
+                Keep it
+              </button>
+            </p>
+          )}
+          {draft !== undefined ? (
+            <Editor
+              draft={draft}
+              newest={newest}
+              isWriting={isWriting}
+              change={setDraft}
+              save={async (seen, value) => {
+                if (await write(value, seen)) setDraft(undefined);
+              }}
+            />
+          ) : (
+            <Value
+              kv={kv}
+              form={form}
+              reveals={reveals && !isHushed}
+              isHushed={isHushed}
+              toggle={() => setReveals(!reveals)}
+            />
+          )}
+        </section>
+        <section aria-label="What changed">
+          <div class="bar">
+            <h2>What changed</h2>
+          </div>
+          <History
+            known={known}
+            moments={moments}
+            reveals={reveals && !isHushed}
+            putBack={mayEdit ? write : undefined}
+            tell={setError}
+          />
+        </section>
+      </div>
+    </div>
+  );
+}
+
+export function Title({ value }: { readonly value: Uint8Array }) {
+  const text = keyName(value);
+  const slash = text.lastIndexOf("/", text.length - 2) + 1;
+  return (
+    <h2 class="path key">
+      <span>{text.slice(0, slash)}</span>
+      {text.slice(slash)}
+    </h2>
+  );
+}
+
+interface FactsProps extends Pick<KeyViewProps, "name" | "past"> {
+  readonly moments: readonly Moment[];
+  readonly kv: StoredKeyValue | undefined;
+}
+
+function Facts({ name, kv, past, moments }: FactsProps) {
+  if (kv === undefined)
+    return (
+      <p class="facts">
+        {past === undefined ? "This key does not exist." : "This key did not exist then."}
+        <a class="main" href={`#/keys?${new URLSearchParams({ find: keyName(name) })}`}>
+          Find keys with this in their names
+        </a>
+      </p>
+    );
+  return (
+    <p class="facts">
+      <span>
+        version <b>{grouped(kv.version)}</b>
+      </span>
+      <span>
+        revision <b>{grouped(kv.modRevision)}</b>
+      </span>
+      <span>{timeOf(moments, kv.modRevision)}</span>
+      <span>
+        <b>{bytes(kv.value.length)}</b>
+      </span>
+      <span>
+        {kv.lease === 0n ? (
+          "on no lease"
+        ) : (
+          <>
+            lease <b class="mono">{BigInt.asUintN(64, kv.lease).toString(16)}</b>
+          </>
+        )}
+      </span>
+    </p>
+  );
+}
+
+interface ValueProps {
+  readonly kv: StoredKeyValue | undefined;
+  readonly form: "text" | "bytes";
+  readonly reveals: boolean;
+  readonly isHushed: boolean;
+  readonly toggle: () => void;
+}
+
+function Value({ kv, form, reveals, isHushed, toggle }: ValueProps) {
+  if (kv === undefined) return <pre class="soft">no value</pre>;
+  const value = shown(kv.key, kv.value, reveals);
+  const isBytes = (form === "bytes" && !value.isHushed) || readable(kv.value) === undefined;
+  const text = isHushed ? "••••••••" : isBytes && !value.isHushed ? hex(kv.value.subarray(0, BYTES_MAX)) : value.text;
+  const [most, all] = isBytes ? [BYTES_MAX, kv.value.length] : [LETTERS_MAX, text.length];
+  return (
+    <>
+      <pre tabIndex={0} aria-label="The value">
+        {text.slice(0, LETTERS_MAX) || " "}
+      </pre>
+      {all > most && !isHushed && (
+        <p class="soft small">
+          These are only the first {grouped(most)} of {many(all, isBytes ? "byte" : "letter")}.
+        </p>
+      )}
+      {(value.isHushed || reveals) && !isHushed && (
+        <button type="button" class="link" onClick={toggle}>
+          {reveals ? "Hide what is secret" : "Show what is hidden"}
+        </button>
+      )}
+    </>
+  );
+}
+
+interface HistoryProps {
+  readonly known: KeyDetails;
+  readonly moments: readonly Moment[];
+  readonly reveals: boolean;
+  readonly putBack: ((value: Uint8Array) => void) | undefined;
+  readonly tell: (error: Error) => void;
+}
+
+function History({ known: { history, kv, more }, moments, reveals, putBack, tell }: HistoryProps) {
+  const { isHushed } = useSession();
+  const [drawn, setDrawn] = useState(VERSIONS_AT_ONCE);
+  const text = (of: StoredKeyValue | undefined): string =>
+    of === undefined ? "" : shown(of.key, of.value, reveals).text;
+  const last = history.at(-1);
+  const [isReading, setReading] = useState(false);
+  const showMore = async (): Promise<void> => {
+    setReading(true);
+    if (history.length < drawn + VERSIONS_AT_ONCE) await more().catch(tell);
+    setDrawn(drawn + VERSIONS_AT_ONCE);
+    setReading(false);
+  };
+  return (
+    <>
+      <ol class="log">
+        {history.slice(0, drawn).map(({ type, kv: now, prevKv, expired }) => (
+          <li key={now.modRevision} class={type === "delete" ? "gone" : ""}>
+            <div class="what">
+              <b>
+                {type === "delete"
+                  ? expired
+                    ? "its lease ended"
+                    : "deleted"
+                  : now.version === 1
+                    ? "created"
+                    : `version ${now.version}`}
+              </b>
+              <span class="soft">
+                {[timeOf(moments, now.modRevision), `revision ${grouped(now.modRevision)}`].filter(Boolean).join(", ")}
+              </span>
+              {putBack !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
+                <button type="button" class="link" onClick={() => putBack(now.value)}>
+                  Put back
+                </button>
+              )}
+            </div>
+            {!isHushed && (
+              <Difference
+                before={() => text(prevKv)}
+                after={() => text(type === "put" ? now : undefined)}
+                inputs={[prevKv?.modRevision, reveals]}
+                same={prevKv === undefined ? "an empty value" : "the text is the same, or its secret changed"}
+              />
+            )}
+          </li>
+        ))}
+      </ol>
+      {history.length > drawn || last?.prevKv !== undefined ? (
+        <button type="button" class="link" disabled={isReading} onClick={showMore}>
+          Show older changes
+        </button>
+      ) : (
+        last !== undefined &&
+        last.kv.version !== 1 && <p class="soft small">Older changes are compacted: the store no longer has them.</p>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,424 @@
+/** The part "Keys": a tree, which asks the member for one level at a time, and beside it the chosen key. */
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
+import type { Client } from "../client/client.ts";
+import { deletions, Folder, PastFolder } from "./folder.tsx";
+import { KeyView } from "./key.tsx";
+import { goToKey, useChoice } from "./location.ts";
+import { Old, type Revisions, TimeField, useRevisions } from "./revision-picker.tsx";
+import { timeOf } from "./revision-times.ts";
+import { type Found, useSearch } from "./search.ts";
+import { SessionContext, Trouble, useAnswer, useFocus, useSession } from "./session.tsx";
+import { fromAddress, grouped, keyName, many, toAddress } from "./text.ts";
+
+type Level = Awaited<ReturnType<Client["level"]>>;
+type LevelOptions = NonNullable<Parameters<Client["level"]>[1]>;
+
+const SCREEN = 200;
+
+/** The height of each row in pixels. The tree uses it to find the rows in sight, and draws only these. */
+const ROW_HEIGHT = 27;
+/** The tree also draws this many rows above and below, for people who scroll fast. */
+const SPARE_ROWS = 10;
+
+interface KeyRow {
+  readonly key: Uint8Array;
+  readonly depth: number;
+  readonly kind: "folder" | "key" | "more";
+  /** How many bytes at the beginning of the key this row leaves out, because the row of its folder shows them. */
+  readonly hidden: number;
+  readonly count: number;
+  /**
+   * Its place among its neighbours, from 1, and their number. Screen readers need both, because not all rows are drawn.
+   */
+  readonly place: number;
+  readonly places: number;
+}
+
+/** The address of a folder or key is also its name in maps and in the document. */
+const name = toAddress;
+
+/** The open folders, with how many entries each shows. */
+type OpenFolders = ReadonlyMap<string, number>;
+
+/** Reads `count` entries. The member returns at most 1,000 in one answer. */
+async function readLevel(client: Client, folder: Uint8Array, count: number, options: LevelOptions): Promise<Level> {
+  let level = await client.level(folder, { limit: count, ...options });
+  const entries = [...level.entries];
+  while (level.more && entries.length < count) {
+    const after = entries.at(-1)!.key;
+    level = await client.level(folder, { after, limit: count - entries.length, ...options });
+    entries.push(...level.entries);
+  }
+  return { ...level, entries };
+}
+
+/** Reads the levels of all open folders. */
+async function readTree(client: Client, root: string, open: OpenFolders, options: LevelOptions) {
+  const levels = new Map<string, Level>();
+  const read = async (folder: string): Promise<void> => {
+    const level = await readLevel(client, fromAddress(folder), open.get(folder) ?? SCREEN, options);
+    levels.set(folder, level);
+    const inner = level.entries.filter(({ key, isFolder }) => isFolder && open.has(name(key)));
+    await Promise.all(inner.map(({ key }) => read(name(key))));
+  };
+  await read(root);
+  return levels;
+}
+
+function rowsOf(levels: ReadonlyMap<string, Level>, folder: string, depth = 0): KeyRow[] {
+  const level = levels.get(folder);
+  if (level === undefined) return [];
+  const prefix = fromAddress(folder);
+  const hidden = depth === 0 ? 0 : prefix.length;
+  const places = level.entries.length + Number(level.more);
+  const rows = level.entries.flatMap(({ key, isFolder, count }, i): KeyRow[] => {
+    const row = { key, depth, hidden, count, place: i + 1, places };
+    return isFolder ? [{ ...row, kind: "folder" }, ...rowsOf(levels, name(key), depth + 1)] : [{ ...row, kind: "key" }];
+  });
+  return level.more ? [...rows, { key: prefix, depth, kind: "more", hidden, count: 0, place: places, places }] : rows;
+}
+
+const rowOf = (key: Uint8Array, i: number, all: readonly Uint8Array[]): KeyRow => ({
+  ...{ key, depth: 0, kind: "key", hidden: 0, count: 0, place: i + 1, places: all.length },
+});
+
+/** The address of a folder ends in `*`. In the address of a key, this would be `%2a`. */
+const addressOf = ({ key, kind }: KeyRow): string => `${name(key)}${kind === "folder" ? "*" : ""}`;
+
+const openTab = ({ key }: KeyRow): void => void window.open(`#/keys/${name(key)}`, "_blank", "noopener");
+
+function labelOf({ key, kind, hidden }: KeyRow): string {
+  return kind === "more" ? "Show more" : keyName(key.subarray(hidden)) || "(no name)";
+}
+
+/** The folders above a key or a folder. They are open if the address of the page names it. */
+function parentsOf(address: string): OpenFolders {
+  const slashes = [...address.replace(/[^/]*\/\*$/, "").matchAll(/\//g)];
+  return new Map(slashes.map(({ index }) => [address.slice(0, index + 1), SCREEN]));
+}
+
+export function Keys({ address }: { readonly address: string }) {
+  const session = useSession();
+  const { revisions: known, error } = useRevisions();
+  /** The newest change that was made here. The page shows it at once. */
+  const [own, changed] = useState(0);
+  const revisions = useMemo(() => known && { ...known, last: Math.max(known.last, own) }, [known, own]);
+  const [at, setAt] = useChoice("at");
+  /** Where somebody drags the slider. */
+  const [dragged, setDragged] = useState<number>();
+  const chosen = dragged ?? (Number(at) || undefined);
+  const past = chosen === revisions?.last ? undefined : chosen;
+  /** What was put back last. Then the page shows the store as it is now. */
+  const [news, setNews] = useState("");
+  useEffect(() => setNews(""), [address]);
+  const choose = (to: number | undefined, what = ""): void => {
+    setDragged(undefined);
+    setNews(what);
+    setAt(String(to ?? ""));
+  };
+  const hear = { changed, restored: (what: string): void => choose(undefined, what) };
+  const isOld = revisions?.isOld === true;
+  const here = useMemo(
+    () => (isOld ? { ...session, isOld, mayWrite: () => false } : session),
+    [isOld, ...Object.values(session)],
+  );
+  const isFolder = address.endsWith("*");
+  const key = fromAddress(isFolder ? address.slice(0, -1) : address);
+  return (
+    <SessionContext.Provider value={here}>
+      <h1 class="unseen">Keys</h1>
+      <Past name={keyName(key)} revision={past} revisions={revisions} news={news} drag={setDragged} choose={choose} />
+      <Trouble error={error} />
+      {isOld && <Old />}
+      <div class={past === undefined ? "sheet keys" : "sheet keys past"}>
+        <Tree address={address} past={past} revisions={revisions} />
+        {address === "" ? (
+          <p class="one soft">Choose a key to see its value, and how it has changed.</p>
+        ) : !isFolder ? (
+          <KeyView key={address} name={key} past={past} revisions={revisions} {...hear} />
+        ) : past === undefined ? (
+          <Folder key={address} name={key} changed={changed} />
+        ) : (
+          <PastFolder key={`${past} ${address}`} name={key} revision={past} {...hear} />
+        )}
+      </div>
+    </SessionContext.Provider>
+  );
+}
+
+interface TreeProps {
+  readonly address: string;
+  readonly past: number | undefined;
+  readonly revisions: Revisions | undefined;
+}
+
+function Tree({ address, past, revisions }: TreeProps) {
+  const { client, mayWrite, isOld } = useSession();
+  const [part, setPart] = useChoice("find");
+  const root = name(encodeUtf8(part));
+  const [open, setOpen] = useState<OpenFolders>(() => parentsOf(address));
+  // The address may have changed through a link or the search. Then open the folders above the key.
+  useEffect(() => setOpen((before) => new Map([...parentsOf(address), ...before])), [address]);
+  const [at, setAt] = useState(0);
+  const tree = useRef<HTMLUListElement>(null);
+  const newest = revisions?.last;
+  const revision = past ?? newest;
+  // The tree is read again only when something has changed.
+  const { answer, error } = useAnswer(
+    async (_, signal) =>
+      revision === undefined
+        ? undefined
+        : readTree(client, root, open, { revision: past, serializable: isOld, signal }),
+    Infinity,
+    root,
+    open,
+    revision,
+    isOld,
+  );
+  const found = useSearch(part, past);
+  const rows = useMemo(
+    () => [...(answer === undefined ? [] : rowsOf(answer, root)), ...(found?.keys ?? []).map(rowOf)],
+    [answer, root, found],
+  );
+
+  const toggle = ({ key, kind }: KeyRow, isOpen = !open.has(name(key))): void => {
+    const next = new Map(open);
+    if (kind === "more") next.set(name(key), 2 * (open.get(name(key)) ?? SCREEN));
+    else if (isOpen) next.set(name(key), SCREEN);
+    else next.delete(name(key));
+    setOpen(next);
+  };
+  const choose = (row: KeyRow | undefined): void => {
+    if (row === undefined) return;
+    if (row.kind !== "key") toggle(row);
+    if (row.kind !== "more") goToKey(addressOf(row));
+  };
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const row = rows[at];
+    const isOpen = row?.kind === "folder" && open.has(name(row.key));
+    const go = (to: number): void => setAt(Math.max(0, Math.min(rows.length - 1, to)));
+    const page = Math.floor(tree.current!.clientHeight / ROW_HEIGHT);
+    const parent = (): number => rows.slice(0, at).findLastIndex(({ depth }) => depth < (row?.depth ?? 0));
+    const moves: Readonly<Record<string, () => void>> = {
+      ArrowDown: () => go(at + 1),
+      ArrowUp: () => go(at - 1),
+      PageDown: () => go(at + page),
+      PageUp: () => go(at - page),
+      Home: () => go(0),
+      End: () => go(rows.length - 1),
+      ArrowRight: () => (isOpen ? go(at + 1) : row?.kind === "folder" && toggle(row, true)),
+      ArrowLeft: () => (isOpen ? toggle(row, false) : row !== undefined && row.depth > 0 && go(parent())),
+      Enter: () => choose(row),
+      " ": () => choose(row),
+    };
+    const isLetter = /^\p{L}$/u.test(event.key) && !event.ctrlKey && !event.metaKey && !event.altKey;
+    const toNext = (): void => {
+      const fits = [...rows.keys()].filter((i) => labelOf(rows[i]!).toLowerCase().startsWith(event.key.toLowerCase()));
+      go(fits.find((i) => i > at) ?? fits[0] ?? at);
+    };
+    const move = isLetter ? toNext : moves[event.key];
+    if (move === undefined) return;
+    // Outside the tree, letters are shortcuts of the page.
+    if (isLetter) event.stopPropagation();
+    event.preventDefault();
+    move();
+  };
+  const chosenAt = useMemo(() => {
+    const kind = address.endsWith("*") ? "folder" : "key";
+    const key = fromAddress(address.replace(/\*$/, ""));
+    return address === "" ? -1 : rows.findIndex((row) => row.kind === kind && equalBytes(row.key, key));
+  }, [rows, address]);
+  const isChosenThere = chosenAt >= 0;
+  useEffect(() => {
+    if (isChosenThere) setAt(chosenAt);
+  }, [address, isChosenThere]);
+  useEffect(() => {
+    const { scrollTop, clientHeight } = tree.current!;
+    const top = at * ROW_HEIGHT;
+    if (top < scrollTop) tree.current!.scrollTop = top;
+    else if (top + 2 * ROW_HEIGHT > scrollTop + clientHeight)
+      tree.current!.scrollTop = top + 2 * ROW_HEIGHT - clientHeight;
+  }, [at]);
+  const [scrolled, setScrolled] = useState(0);
+  const first = Math.max(0, Math.min(scrolled, rows.length) - SPARE_ROWS);
+  const end = Math.min(rows.length, scrolled + Math.ceil(innerHeight / ROW_HEIGHT) + SPARE_ROWS);
+
+  return (
+    <div class="side">
+      <input
+        class="mono"
+        type="search"
+        placeholder="Any part of a name"
+        aria-label="Find keys"
+        value={part}
+        onInput={({ currentTarget }) => setPart(currentTarget.value)}
+        onFocus={({ currentTarget }) => currentTarget.select()}
+      />
+      <Trouble error={error} />
+      {mayWrite() && past === undefined && <NewKey folder={address.replace(/[^/]*$/, "")} />}
+      {/* The arrows move within the tree, so only the tree itself takes the focus. */}
+      <ul
+        class="tree"
+        role="tree"
+        aria-label="Keys"
+        tabIndex={0}
+        ref={tree}
+        onKeyDown={onKeyDown}
+        onScroll={({ currentTarget }) => setScrolled(Math.floor(currentTarget.scrollTop / ROW_HEIGHT))}
+        aria-activedescendant={first <= at && at < end ? `row-${at}` : undefined}
+      >
+        <li role="none" style={{ height: `${first * ROW_HEIGHT}px` }} />
+        {rows
+          .slice(first, end)
+          .map((row, n) => [row, first + n] as const)
+          .map(([row, i]) => (
+            <li
+              key={`${row.kind}${name(row.key)}`}
+              id={`row-${i}`}
+              role="treeitem"
+              aria-level={row.depth + 1}
+              aria-posinset={row.place}
+              aria-setsize={row.places}
+              aria-expanded={row.kind === "folder" ? open.has(name(row.key)) : undefined}
+              aria-selected={i === chosenAt}
+              class={i === at ? "at" : ""}
+              style={{ paddingLeft: `${10 + 16 * row.depth}px` }}
+              onClick={(event) => {
+                setAt(i);
+                if (row.kind === "key" && (event.ctrlKey || event.metaKey)) openTab(row);
+                else choose(row);
+              }}
+              onAuxClick={({ button }) => button === 1 && row.kind === "key" && openTab(row)}
+            >
+              <span class="fold" aria-hidden="true">
+                {row.kind === "folder" ? (open.has(name(row.key)) ? "▾" : "▸") : ""}
+              </span>
+              <span class={row.kind === "more" ? "link" : "key"}>{labelOf(row)}</span>
+              <span class="end">{row.kind !== "folder" ? "" : row.count > 1_000 ? "1,000+" : row.count}</span>
+            </li>
+          ))}
+        <li role="none" style={{ height: `${(rows.length - end) * ROW_HEIGHT}px` }} />
+      </ul>
+      {part !== "" && (
+        <p class="soft small looked" role="status">
+          {progressOf(found)}
+        </p>
+      )}
+      {part === "" && answer !== undefined && rows.length === 0 && <p class="soft empty">There is no key.</p>}
+      {[...deletions.keys()].map((folder) => (
+        <p key={folder} class="looked">
+          You have deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Bring it back</a>
+        </p>
+      ))}
+    </div>
+  );
+}
+
+function progressOf(found: Found | undefined): string {
+  if (found === undefined) return "";
+  const { keys, looked, state, error } = found;
+  if (error !== undefined) return "The search has stopped. You see the keys that begin with this.";
+  if (state === "looks") return `Looking: ${many(looked, "name")} so far …`;
+  return state === "done"
+    ? `All ${many(looked, "name")} were searched.`
+    : `These are the first ${keys.length}. Type more to find others.`;
+}
+
+/** Leads to a key that does not exist yet. There one can create it. */
+function NewKey({ folder }: { readonly folder: string }) {
+  const [name, setName] = useState<string>();
+  const place = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => place.current?.querySelector("input")?.focus(), [name === undefined]);
+  const go = (event: Event): void => {
+    event.preventDefault();
+    if (name) goToKey(toAddress(encodeUtf8(name)));
+    setName(undefined);
+  };
+  return (
+    <form class="new" ref={place} onSubmit={go}>
+      {name === undefined ? (
+        <button type="button" onClick={() => setName(decodeUtf8(fromAddress(folder)))}>
+          New key
+        </button>
+      ) : (
+        <>
+          <input
+            class="mono"
+            aria-label="Name of the new key"
+            placeholder="shop/price"
+            value={name}
+            onInput={({ currentTarget }) => setName(currentTarget.value)}
+          />
+          <button type="submit">Next</button>
+        </>
+      )}
+    </form>
+  );
+}
+
+interface PastProps {
+  /** The chosen key or folder. */
+  readonly name: string;
+  readonly revision: number | undefined;
+  readonly revisions: Revisions | undefined;
+  readonly news: string;
+  readonly drag: (revision: number) => void;
+  readonly choose: (revision: number | undefined) => void;
+}
+
+/** Chooses the revision at which the page shows the store, by a slider or by the time of day. */
+function Past({ name, revision, revisions, news, drag, choose }: PastProps) {
+  const { first, last, moments } = revisions ?? { first: 1, last: 1, moments: [] };
+  const at = revision ?? last;
+  const limited = (to: number): number | undefined => (to >= last ? undefined : Math.max(first, to));
+  const place = useRef<HTMLDivElement>(null);
+  useFocus(place, "input");
+  // The button that has put something back is gone. On a narrow screen, this also brings the news into sight.
+  useEffect(() => void (news !== "" && place.current!.querySelector("input")!.focus()), [news]);
+  return (
+    <div class="time" ref={place}>
+      <button
+        type="button"
+        aria-label="One revision back"
+        title="One revision back"
+        disabled={revisions === undefined}
+        onClick={() => choose(limited(at - 1))}
+      >
+        ←
+      </button>
+      <input
+        type="range"
+        aria-label="Look at the store as it was"
+        disabled={revisions === undefined}
+        aria-valuetext={revision === undefined ? "now" : `revision ${revision}, ${timeOf(moments, revision)}`}
+        min={first}
+        max={last}
+        value={at}
+        onInput={({ currentTarget }) => drag(Number(currentTarget.value))}
+        onChange={({ currentTarget }) => choose(limited(Number(currentTarget.value)))}
+      />
+      <TimeField text="at" moments={moments} choose={(to) => choose(limited(to))} />
+      <output>
+        {revision === undefined ? (
+          <>
+            <b>{news || `The store as ${revisions?.isOld === true ? "this member has it" : "it is now"}`}.</b>{" "}
+            <span class="soft">{news === "" ? "Drag to see it as it was." : "You see the store as it is now."}</span>
+          </>
+        ) : (
+          <>
+            <b>
+              The store {timeOf(moments, revision)}, at revision {grouped(revision)}.
+            </b>{" "}
+            <a href={`#/changes?${new URLSearchParams({ at: String(revision + 1), find: name })}`}>
+              What has changed since
+            </a>{" "}
+            <button type="button" class="link" onClick={() => choose(undefined)}>
+              Back to now
+            </button>
+          </>
+        )}
+      </output>
+    </div>
+  );
+}

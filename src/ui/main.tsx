@@ -1,0 +1,339 @@
+/** The page that each member serves at `/ui/`. Its address names the visible part and the key, after `#`. */
+import { render } from "preact";
+import { useCallback, useEffect, useRef, useState } from "preact/hooks";
+import { encodeUtf8 } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import type { MemberId } from "../base/ids.ts";
+import type { Client } from "../client/client.ts";
+import type { ClientEvent } from "../client/events.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { type Span, spanOf } from "../protocol/range.ts";
+import { httpUrl } from "../protocol/urls.ts";
+import { Changes } from "./changes.tsx";
+import { Cluster } from "./cluster.tsx";
+import { forgetDrafts } from "./editor.tsx";
+import { Keys } from "./keys.tsx";
+import { usePlace } from "./location.ts";
+import { Locks } from "./locks.tsx";
+import {
+  covers,
+  open,
+  persist,
+  rightsOf,
+  type Served,
+  SessionContext,
+  servedAs,
+  Trouble,
+  useIsSeen,
+} from "./session.tsx";
+import { toAddress } from "./text.ts";
+
+const PARTS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes" } as const;
+type PartName = keyof typeof PARTS;
+
+const UNKNOWN: Served = { mode: "read", isEtcd: false, version: "", user: undefined };
+
+const KEYS: readonly (readonly [string, string])[] = [
+  ["1 to 4", "the parts of this page"],
+  ["/", "go to a key"],
+  ["arrows, Enter", "move in the tree, open a folder or a key"],
+  ["a letter", "in the tree: go to the next name that begins with it"],
+  ["Ctrl + Enter", "save while you edit"],
+  ["h", "hide all values, for a shared screen"],
+  ["t", "light or dark"],
+  ["?", "this list"],
+];
+
+/** The page has the theme of the system until the user chooses one here. */
+function toggleTheme(): void {
+  const isDark = document.documentElement.dataset.theme === "dark";
+  document.documentElement.dataset.theme = isDark ? "light" : "dark";
+  try {
+    localStorage.setItem("theme", isDark ? "light" : "dark");
+  } catch {
+    // The browser keeps nothing for this page.
+  }
+}
+
+function App() {
+  const [where, rest] = usePlace();
+  const part = where in PARTS ? (where as PartName) : "cluster";
+  const isSeen = useIsSeen();
+  const [client, setClient] = useState<Client>();
+  const [served, setServed] = useState<Served>();
+  const { mode } = served ?? UNKNOWN;
+  /** How often the cluster has begun again while this page was open. */
+  const [beginnings, setBeginnings] = useState(0);
+  const [login, setLogin] = useState<readonly [string, string]>();
+  const [asksLogin, setAsksLogin] = useState(false);
+  /** This page has shown the cluster. If it must log in again, its parts stay, with what somebody writes there. */
+  const [wasLetIn, setWasLetIn] = useState(false);
+  const [error, setError] = useState<Error>();
+  const [isHushed, setHushed] = useState(false);
+  const [leader, setLeader] = useState<string>();
+  /** Since when the page has no connection. */
+  const [cutAt, setCutAt] = useState<number>();
+  /** The members, and which of them has sent this page. */
+  const [members, setMembers] = useState<readonly Member[]>([]);
+  const [own, setOwn] = useState<MemberId>();
+  /** What the user may write. */
+  const [rights, setRights] = useState<readonly Span[]>([]);
+  /** The release of the member that has sent this page. */
+  const release = useRef<string | undefined>(undefined);
+  /** Why this page must be loaded again. */
+  const [stale, setStale] = useState<string>();
+  const find = useRef<HTMLInputElement>(null);
+  const help = useRef<HTMLDialogElement>(null);
+
+  useEffect(() => {
+    if (!isSeen) return undefined;
+    const over = new AbortController();
+    let opened: Client | undefined;
+    const tell = (event: ClientEvent): void => {
+      if (event.kind === "leader") setLeader(event.leader);
+      if (event.kind === "connected") setCutAt(undefined);
+      if (event.kind === "disconnected") setCutAt(Date.now());
+      // The client stays with the old cluster, so the page needs a new one.
+      if (event.kind === "call" && StoreError.is(event.error, "CLUSTER_MISMATCH")) setBeginnings(beginnings + 1);
+    };
+    const start = async (): Promise<void> => {
+      opened = await open(tell, ...(login ?? []));
+      if (over.signal.aborted) return opened.close();
+      // Show the parts now, so that they send their requests while the next request is under way.
+      setClient(opened);
+      await persist(() => enter(opened!), over.signal, setError);
+    };
+    const enter = async (client: Client): Promise<void> => {
+      try {
+        const { header, members } = await client.members.list({ linearizable: false, signal: over.signal });
+        setMembers(members);
+        setOwn(header.memberId);
+        setAsksLogin(false);
+        setWasLetIn(true);
+        setError(undefined);
+      } catch (reason) {
+        if (!StoreError.is(reason, "UNAUTHENTICATED") && !StoreError.is(reason, "PERMISSION_DENIED")) throw reason;
+        setAsksLogin(true);
+        // The form says why it is there. An error would only tell of a wrong name or password.
+        if (login !== undefined) setError(reason);
+      }
+    };
+    void start();
+    return () => {
+      over.abort();
+      // Until there is a new client, the parts stay on the page with this one. So no text that somebody writes is lost.
+      void opened?.close();
+    };
+  }, [isSeen, login, beginnings]);
+  // Between two connections, the member may get a new release, and the login at a proxy may end.
+  useEffect(() => {
+    const look = async (): Promise<void> => {
+      const now = await servedAs();
+      release.current ??= now === "login" ? undefined : now.version;
+      if (now === "login") setStale("You have to log in again before this page gets an answer.");
+      else if (now.version !== release.current) setStale("The member runs another release than this page.");
+      else setServed(now);
+    };
+    // If nobody answers, the client goes on trying.
+    look().catch(() => setServed((was) => was ?? UNKNOWN));
+  }, [isSeen, cutAt]);
+
+  const user = login?.[0] ?? served?.user;
+  useEffect(() => {
+    const over = new AbortController();
+    if (client !== undefined && user !== undefined)
+      void rightsOf(client, user, over.signal).then((found) => over.signal.aborted || setRights(found));
+    return () => over.abort();
+  }, [client, user]);
+  const mayWrite = useCallback(
+    (key?: Uint8Array, rangeEnd?: Uint8Array): boolean =>
+      mode === "edit" &&
+      (user === undefined || (key === undefined ? rights.length > 0 : covers(rights, spanOf(key, rangeEnd)))),
+    [mode, user, rights],
+  );
+
+  const askLogin = useCallback(() => setAsksLogin(true), []);
+  const onKeyDown = useCallback((event: KeyboardEvent): void => {
+    const { target, key, ctrlKey, metaKey, altKey } = event;
+    if (ctrlKey || metaKey || altKey || (target instanceof HTMLElement && target.matches("input, textarea"))) return;
+    const name = Object.keys(PARTS)[Number(key) - 1];
+    if (name !== undefined) location.hash = `#/${name}`;
+    else if (key === "/") find.current?.focus();
+    else if (key === "h") setHushed((was) => !was);
+    else if (key === "t") toggleTheme();
+    else if (key === "?") help.current?.showModal();
+    else return;
+    event.preventDefault();
+  }, []);
+  useEffect(() => {
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
+  }, [onKeyDown]);
+  const go = (event: Event): void => {
+    event.preventDefault();
+    // A key that was copied out of a terminal may have spaces at its ends.
+    const text = find.current!.value.trim();
+    if (text !== "") location.hash = `#/keys/${toAddress(encodeUtf8(text))}`;
+  };
+  const others = members.filter(({ id, clientUrls }) => id !== own && clientUrls.length > 0);
+  const names = (Object.keys(PARTS) as PartName[]).filter((name) => mode !== "status" || name === "cluster");
+  return (
+    <>
+      <header>
+        <span class="name">
+          <Mark />
+          quorate
+        </span>
+        <nav aria-label="Parts">
+          {names.map((name) => (
+            <a key={name} href={`#/${name}`} aria-current={name === part ? "page" : undefined}>
+              {PARTS[name]}
+            </a>
+          ))}
+        </nav>
+        <form class="find" hidden={mode === "status"} onSubmit={go}>
+          <input
+            ref={find}
+            placeholder="Go to a key"
+            aria-label="Go to a key"
+            autocomplete="off"
+            onFocus={({ currentTarget }) => currentTarget.select()}
+          />
+          <kbd aria-hidden="true">/</kbd>
+        </form>
+        <span class="mode soft">
+          {isHushed ? "values hidden" : { edit: "", read: "read only", status: "status only", off: "" }[mode]}
+        </span>
+        {user !== undefined && wasLetIn && <span class="user">{user}</span>}
+        {login !== undefined && wasLetIn && (
+          <button type="button" onClick={logOut}>
+            Log out
+          </button>
+        )}
+        <span title="The time zone of all times here">{/GMT\S*/.exec(String(new Date()))?.[0]}</span>
+        <button type="button" class="icon" aria-label="Light or dark" title="Light or dark (t)" onClick={toggleTheme}>
+          ◐
+        </button>
+        <button
+          type="button"
+          class="icon"
+          aria-label="Keyboard"
+          title="Keyboard (?)"
+          onClick={() => help.current?.showModal()}
+        >
+          ?
+        </button>
+      </header>
+      <main>
+        {stale !== undefined && (
+          <p class="banner" role="alert">
+            {stale}{" "}
+            <button type="button" onClick={() => location.reload()}>
+              Load the page again
+            </button>
+          </p>
+        )}
+        {cutAt !== undefined && (
+          <p class="banner" role="status">
+            There is no connection to {members.find(({ id }) => id === own)?.name || "the member"}. The page goes on
+            trying. {others.length > 0 && "The other members have the same page:"}
+            {others.map(({ id, name, clientUrls }) => (
+              <a key={String(id)} href={`${httpUrl(clientUrls[0]!)}/ui/${location.hash}`}>
+                {name}
+              </a>
+            ))}
+          </p>
+        )}
+        <Trouble error={error} />
+        {asksLogin && <Login tell={setLogin} />}
+        {asksLogin && !wasLetIn ? null : client === undefined || served === undefined ? (
+          <p class="soft">Connecting …</p>
+        ) : (
+          <SessionContext.Provider
+            value={{ ...served, client, leader, cutAt, isOld: false, mayWrite, isHushed, askLogin }}
+          >
+            {part === "keys" ? (
+              <Keys address={rest} />
+            ) : part === "locks" ? (
+              <Locks />
+            ) : part === "changes" ? (
+              <Changes />
+            ) : (
+              <Cluster />
+            )}
+          </SessionContext.Provider>
+        )}
+      </main>
+      <dialog ref={help} aria-labelledby="keyboard">
+        <h2 id="keyboard">Keyboard</h2>
+        <dl>
+          {KEYS.map(([key, what]) => [
+            <dt key={key}>
+              <kbd>{key}</kbd>
+            </dt>,
+            <dd key={what}>{what}</dd>,
+          ])}
+        </dl>
+        <button type="button" onClick={() => help.current?.close()}>
+          Close
+        </button>
+      </dialog>
+    </>
+  );
+}
+
+/** The login is only in the memory of this page, so a new page has none. */
+function logOut(): void {
+  forgetDrafts();
+  location.reload();
+}
+
+function Login({ tell }: { readonly tell: (login: readonly [string, string]) => void }) {
+  const [name, setName] = useState("");
+  const [password, setPassword] = useState("");
+  const logIn = (event: Event): void => {
+    event.preventDefault();
+    tell([name, password]);
+  };
+  return (
+    <form class="sheet login" onSubmit={logIn}>
+      <h1>Log in</h1>
+      <p class="soft">This cluster has users. You can do here what your user may do.</p>
+      <label>
+        Name{" "}
+        <input
+          autocomplete="username"
+          required
+          value={name}
+          onInput={({ currentTarget }) => setName(currentTarget.value)}
+        />
+      </label>
+      <label>
+        Password{" "}
+        <input
+          type="password"
+          autocomplete="current-password"
+          value={password}
+          onInput={({ currentTarget }) => setPassword(currentTarget.value)}
+        />
+      </label>
+      <button type="submit" class="main">
+        Log in
+      </button>
+    </form>
+  );
+}
+
+/** index.html has the same drawing, because the browser paints its header before it runs this script. */
+function Mark() {
+  return (
+    <svg viewBox="0 0 20 20" aria-hidden="true">
+      <path d="M8.4 6.8 5.6 11.7" />
+      <circle cx="10" cy="4" r="3.2" />
+      <circle cx="4" cy="14.5" r="3.2" />
+      <circle class="open" cx="16" cy="14.5" r="2.4" />
+    </svg>
+  );
+}
+
+render(<App />, document.body);

@@ -1,0 +1,108 @@
+/** The revisions that the store has, and their times. */
+import { useMemo, useRef } from "preact/hooks";
+import { StoreError } from "../base/errors.ts";
+import type { Client } from "../client/client.ts";
+import { named } from "../health/stats.ts";
+import { joined, type Moment, revisionAt } from "./revision-times.ts";
+import { useAnswer, useSession } from "./session.tsx";
+import { NO_KEY } from "./text.ts";
+
+const REFRESH_MS = 5_000;
+const HOUR_MS = 3_600_000;
+
+export interface Revisions {
+  /** The oldest revision that the store still has. */
+  readonly first: number;
+  readonly last: number;
+  /** The member has no leader. It may lack newer revisions, and nobody can write. */
+  readonly isOld: boolean;
+  readonly moments: readonly Moment[];
+  /** How people type `quorate` on the member's machine. */
+  readonly ownCommand: string | undefined;
+}
+
+/** What the page's own member has now. */
+async function ownSample(client: Client, signal: AbortSignal) {
+  const { header, result } = await client.request({ kind: "vitals", own: true }, { signal });
+  const { now, ownCommand } = named(result).find(({ member }) => member.id === header.memberId)!;
+  return { ...now!, ownCommand };
+}
+
+export async function ownRevisions(client: Client, isEtcd: boolean, signal: AbortSignal) {
+  const { time, revision, compactRevision, hasLeader, ownCommand } = await ownSample(client, signal);
+  const first = isEtcd ? await firstOf(client, revision, signal) : Math.max(1, compactRevision);
+  return { first, last: revision, isOld: hasLeader === 0, moment: { time, revision }, ownCommand };
+}
+
+/** The oldest revision that an etcd still has. etcd tells it only to a watch that begins before it. */
+async function firstOf(client: Client, last: number, signal: AbortSignal): Promise<number> {
+  try {
+    // No key has this prefix, so the member finds the answer without reading keys.
+    await client.level(NO_KEY, { limit: 1, revision: 1, signal });
+    return 1;
+  } catch (error) {
+    // An etcd refuses this question to users who may not read all keys.
+    if (StoreError.is(error, "PERMISSION_DENIED")) return 1;
+    if (!StoreError.is(error, "COMPACTED")) throw error;
+  }
+  try {
+    await client.watch("\0", { startRevision: 1, signal }).next();
+  } catch (error) {
+    if (StoreError.is(error, "COMPACTED")) return Number(error.details.compactRevision);
+  }
+  return last;
+}
+
+/** What the members remember of the last hour, and each `newest` that the page has seen. */
+export function useMoments(newest: Moment | undefined): readonly Moment[] {
+  const seen = useRef<readonly Moment[]>([]);
+  if (newest !== undefined) seen.current = joined(seen.current, [newest]);
+  // A member that was restarted has forgotten what was before, so take the one that remembers the most.
+  const { answer: past } = useAnswer(async (client, signal) => {
+    const { members } = await client.vitals({ pastMs: HOUR_MS, signal });
+    const begin = (samples: readonly Moment[]): number => samples[0]?.time ?? Infinity;
+    return members
+      .map(({ samples, now }) => [...samples, ...(now === undefined ? [] : [now])])
+      .reduce((a, b) => (begin(b) < begin(a) ? b : a), []);
+  }, Infinity);
+  return useMemo(() => joined(joined([], past ?? []), seen.current), [past, newest]);
+}
+
+/** Asks again every few seconds. */
+export function useRevisions(): { readonly revisions: Revisions | undefined; readonly error: Error | undefined } {
+  const { isEtcd } = useSession();
+  const { answer: now, error } = useAnswer((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
+  const moments = useMoments(now?.moment);
+  const revisions = useMemo(() => now && { ...now, moments }, [now, moments]);
+  return { revisions, error };
+}
+
+export const Old = () => (
+  <p class="banner" role="status">
+    <b>Maybe old.</b> This member has no contact with a majority of the members. You see what it has, and nobody can
+    write.
+  </p>
+);
+
+interface TimeFieldProps {
+  readonly text: string;
+  readonly moments: readonly Moment[];
+  readonly choose: (revision: number) => void;
+}
+
+/** Goes to a time of the last hour. */
+export function TimeField({ text, moments, choose }: TimeFieldProps) {
+  if (moments.length === 0) return null;
+  return (
+    <label title="A time of the last hour">
+      {text}{" "}
+      <input
+        type="time"
+        onChange={({ currentTarget: { value } }) => {
+          const revision = value === "" ? undefined : revisionAt(moments, value);
+          if (revision !== undefined) choose(revision);
+        }}
+      />
+    </label>
+  );
+}

@@ -1,0 +1,66 @@
+/** The four ways from quorate's client to a store. What a program sees must be the same on each of them. */
+import { onTestFinished } from "vitest";
+import type { Client } from "../../../src/client/client.ts";
+import { type ConnectOptions, connect } from "../../../src/node/connect.ts";
+import { Node } from "../../../src/node/node.ts";
+import { EtcdCluster } from "../../support/etcd-cluster.ts";
+import { realEtcd } from "../../support/real-etcd.ts";
+
+export interface Store extends AsyncDisposable {
+  /** A client of its own, which ends with the test. */
+  client(options?: ConnectOptions): Promise<Client>;
+}
+
+export interface Way {
+  readonly name: string;
+  /** Quorate's own protocol, which says more than etcd's. */
+  readonly isOwn: boolean;
+  /** `undefined`: what it needs is not here. */
+  readonly open: () => Promise<Store | undefined>;
+}
+
+function over(ends: AsyncDisposable, endpoints: readonly string[], always: ConnectOptions): Store {
+  return {
+    async client(options = {}) {
+      const client = await connect({ endpoints, ...always, ...options });
+      onTestFinished(() => client.close());
+      return client;
+    },
+    [Symbol.asyncDispose]: () => ends[Symbol.asyncDispose](),
+  };
+}
+
+async function quorate(options: ConnectOptions, scheme: string): Promise<Store> {
+  const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  return over(node, [node.clientUrl!.replace("ws:", scheme)], options);
+}
+
+export const WAYS: readonly Way[] = [
+  {
+    name: "in process",
+    isOwn: true,
+    async open() {
+      const node = await Node.open();
+      return {
+        client: async (options = {}) => {
+          const client = node.client(options);
+          onTestFinished(() => client.close());
+          return client;
+        },
+        [Symbol.asyncDispose]: () => node[Symbol.asyncDispose](),
+      };
+    },
+  },
+  { name: "WebSocket", isOwn: true, open: () => quorate({}, "ws:") },
+  { name: "gRPC to quorate", isOwn: false, open: () => quorate({ protocol: "etcd" }, "http:") },
+  {
+    name: "gRPC to etcd",
+    isOwn: false,
+    async open() {
+      const binary = realEtcd();
+      if (binary === undefined) return undefined;
+      const cluster = await EtcdCluster.start(binary);
+      return over(cluster, cluster.endpoints, {});
+    },
+  },
+];

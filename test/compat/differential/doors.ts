@@ -1,0 +1,169 @@
+/** A quorate member in this process, asked as etcd's clients ask: by gRPC, or by JSON over its gateway. */
+import { Agent, request as httpRequest } from "node:http";
+import type { ServiceError } from "@grpc/grpc-js";
+import { silent } from "../../../src/platform/log.ts";
+import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
+import { nodeWorld } from "../../../src/platform/node/world.ts";
+import { Server } from "../../../src/server/server.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { GrpcClient, type Json } from "../../support/grpc-client.ts";
+import type { Answer, CallRequest, Side, WatchFeed } from "./answer.ts";
+import { Mailbox } from "./feed.ts";
+import { answerOfGateway, bodyOf, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+
+/** The method, and its messages without `Request` and `Response`. */
+const METHODS: Readonly<Record<CallRequest["kind"], readonly [string, string]>> = {
+  range: ["KV/Range", "Range"],
+  put: ["KV/Put", "Put"],
+  deleteRange: ["KV/DeleteRange", "DeleteRange"],
+  txn: ["KV/Txn", "Txn"],
+  compact: ["KV/Compact", "Compaction"],
+  leaseGrant: ["Lease/LeaseGrant", "LeaseGrant"],
+  leaseRevoke: ["Lease/LeaseRevoke", "LeaseRevoke"],
+  leaseKeepAlive: ["Lease/LeaseKeepAlive", "LeaseKeepAlive"],
+  leaseTimeToLive: ["Lease/LeaseTimeToLive", "LeaseTimeToLive"],
+  leaseList: ["Lease/LeaseLeases", "LeaseLeases"],
+};
+
+/** What a request is answered with, in the gateway's JSON. */
+interface Door extends Disposable {
+  ask(request: CallRequest): Promise<string>;
+  watch(told: (line: string) => void, ended: (error: Error) => void): { write(request: Json): void; close(): void };
+}
+
+class GrpcListener implements Door {
+  readonly #client: GrpcClient;
+
+  constructor(address: string) {
+    this.#client = new GrpcClient(address);
+  }
+
+  async ask(request: CallRequest): Promise<string> {
+    const [method, name] = METHODS[request.kind];
+    const path = `/etcdserverpb.${method}`;
+    const names = [`${name}Request`, `${name}Response`] as const;
+    try {
+      if (request.kind !== "leaseKeepAlive")
+        return JSON.stringify(await this.#client.call(path, names, bodyOf(request)));
+      const stream = this.#client.stream(path, names);
+      stream.write(bodyOf(request));
+      stream.end();
+      let answer: Json | undefined;
+      for await (answer of stream);
+      return JSON.stringify({ result: answer });
+    } catch (error) {
+      const { code, details } = error as ServiceError;
+      if (code === undefined) throw error;
+      return JSON.stringify({ code, message: details });
+    }
+  }
+
+  watch(told: (line: string) => void, ended: (error: Error) => void): ReturnType<Door["watch"]> {
+    const stream = this.#client.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"]);
+    const read = async (): Promise<void> => {
+      for await (const result of stream) told(JSON.stringify({ result }));
+      throw new Error("the watch stream ended");
+    };
+    read().catch(ended);
+    return { write: (request) => stream.write(request), close: () => stream.cancel() };
+  }
+
+  [Symbol.dispose](): void {
+    this.#client[Symbol.dispose]();
+  }
+}
+
+class GatewayDoor implements Door {
+  readonly #url: string;
+  readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 });
+
+  constructor(address: string) {
+    this.#url = `http://${address}`;
+  }
+
+  ask(request: CallRequest): Promise<string> {
+    return new Promise((resolve, reject) => {
+      const call = httpRequest(this.#url + pathOf(request), { agent: this.#agent, method: "POST" }, (reply) => {
+        let text = "";
+        reply.setEncoding("utf8");
+        reply.on("data", (part) => (text += part));
+        reply.on("error", reject);
+        reply.on("end", () => resolve(text));
+      });
+      call.on("error", reject);
+      call.end(JSON.stringify(bodyOf(request)));
+    });
+  }
+
+  /** Requests go on in the body while answers come, one a line. */
+  watch(told: (line: string) => void, ended: (error: Error) => void): ReturnType<Door["watch"]> {
+    const call = httpRequest(this.#url + WATCH_PATH, { method: "POST", agent: false }, (reply) => {
+      let rest = "";
+      reply.setEncoding("utf8");
+      reply.on("data", (part: string) => {
+        const lines = (rest + part).split("\n");
+        rest = lines.pop()!;
+        for (const line of lines) told(line);
+      });
+      reply.on("error", ended);
+      reply.on("end", () => ended(new Error("the watch stream ended")));
+    });
+    call.on("error", ended);
+    return { write: (request) => void call.write(JSON.stringify(request)), close: () => call.destroy() };
+  }
+
+  [Symbol.dispose](): void {
+    this.#agent.destroy();
+  }
+}
+
+const DOORS = { grpc: GrpcListener, gateway: GatewayDoor } as const;
+
+export class QuorateBehind implements Side {
+  readonly #server: Server;
+  readonly #door: Door;
+
+  private constructor(server: Server, door: Door) {
+    this.#server = server;
+    this.#door = door;
+  }
+
+  static async start(way: keyof typeof DOORS): Promise<QuorateBehind> {
+    const world = nodeWorld({ dir: ".", log: silent });
+    const { clock, random } = world;
+    const server = await Server.open(
+      { ...world, disk: new MemoryDisk({ clock, random }), network: new WebSocketNetwork() },
+      { name: "default", bootstrap: { kind: "alone" }, listenClientUrl: "ws://127.0.0.1:0" },
+    );
+    return new QuorateBehind(server, new DOORS[way](new URL(server.clientUrl!).host));
+  }
+
+  async ask(request: CallRequest): Promise<Answer> {
+    return answerOfGateway(request, await this.#door.ask(request));
+  }
+
+  async watch(): Promise<WatchFeed> {
+    const mailbox = new Mailbox();
+    const told = (line: string): void => {
+      try {
+        mailbox.put(watchMessageOfGateway(line));
+      } catch (error) {
+        mailbox.fail(error);
+      }
+    };
+    const stream = this.#door.watch(told, (error) => mailbox.fail(error));
+    return {
+      request: (request) => stream.write(watchBodyOf(request)),
+      next: () => mailbox.take(),
+      close: () => {
+        mailbox.fail(new Error("closed"));
+        stream.close();
+      },
+    };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#door[Symbol.dispose]();
+    await this.#server.close();
+  }
+}

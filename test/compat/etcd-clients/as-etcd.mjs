@@ -1,0 +1,124 @@
+#!/usr/bin/env node
+/**
+ * quorate's `server` behind etcd's flags, for test suites and tools that start an `etcd` binary themselves. Plain JavaScript in one
+ * process, so that signals, exit codes and process ids are the member's own. A flag without a counterpart is named on stderr, once,
+ * and has no effect. Flags of TLS without a counterpart are refused: a suite that asks for them must not pass without them.
+ */
+import { existsSync } from "node:fs";
+
+const MAIN = new URL("../../../dist/cli/main.js", import.meta.url);
+const VERSION = new URL("../../../dist/protocol/etcd/version.js", import.meta.url);
+const TLS = /tls|cert|ca-file|key-file|crl|cipher/;
+const READY = "ready to serve client requests";
+
+/** Flags that take quorate's value as it is. */
+const SAME = {
+  name: "name",
+  "data-dir": "dir",
+  "initial-cluster-token": "token",
+  "quota-backend-bytes": "quota-bytes",
+  "heartbeat-interval": "heartbeat-ms",
+  "election-timeout": "election-timeout-ms",
+  "max-request-bytes": "max-request-bytes",
+  "max-txn-ops": "max-txn-ops",
+  "auto-compaction-mode": "auto-compaction-mode",
+  "auto-compaction-retention": "auto-compaction-retention",
+  "log-level": "log-level",
+  "cert-file": "cert-file",
+  "key-file": "key-file",
+  "trusted-ca-file": "trusted-ca-file",
+  "client-cert-auth": "client-cert-auth",
+  "peer-cert-file": "peer-cert-file",
+  "peer-key-file": "peer-key-file",
+  "peer-trusted-ca-file": "peer-trusted-ca-file",
+  "peer-client-cert-auth": "peer-client-cert-auth",
+  "auto-tls": "auto-tls",
+  "peer-auto-tls": "peer-auto-tls",
+};
+/** Flags that hold Go's durations. */
+const DURATIONS = { "watch-progress-notify-interval": "watch-progress-interval-ms" };
+const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+/** Flags that hold addresses: here each member listens on one, and dials and names its own protocol's scheme. */
+const ADDRESSES = {
+  "listen-client-urls": "listen-client-url",
+  "advertise-client-urls": "advertise-client-url",
+  "listen-peer-urls": "listen-peer-url",
+  "initial-advertise-peer-urls": "advertise-peer-url",
+};
+
+/**
+ * `simple`, or `jwt,pub-key=FILE,priv-key=FILE,ttl=5m`. Tokens of quorate need no key of their own. etcd's have an end only as JWTs: a simple
+ * one lasts for as long as it is used.
+ */
+function authToken(value) {
+  const [kind, ...pairs] = value.split(",");
+  if (kind !== "jwt") return [];
+  const { "pub-key": key, ttl = "5m" } = Object.fromEntries(pairs.map((pair) => pair.split("=")));
+  return ["--auth-token-ttl-ms", String(milliseconds(ttl)), ...(key === undefined ? [] : ["--jwt-key-file", key])];
+}
+
+const webSocket = (url) => url.replace(/^http/, "ws");
+/** `name=url` */
+const peerUrl = (peer) => peer.replace(/=.*/, (url) => `=${webSocket(url.slice(1))}`);
+/** "1m30s" */
+const milliseconds = (duration) =>
+  [...duration.matchAll(/([\d.]+)(ms|[smh])/g)].reduce((sum, [, count, unit]) => sum + count * UNIT_MS[unit], 0);
+const first = (list) => list.split(",")[0];
+
+/** `--flag value`, `--flag=value`, `--switch`, and `ETCD_FLAG` in the environment, which flags go before. */
+function readFlags(words, env) {
+  const flags = new Map(
+    Object.entries(env)
+      .filter(([name]) => name.startsWith("ETCD_") && name !== "ETCD_UNSUPPORTED_ARCH")
+      .map(([name, value]) => [name.slice("ETCD_".length).toLowerCase().replaceAll("_", "-"), value]),
+  );
+  for (let i = 0; i < words.length; i++) {
+    const word = words[i].replace(/^--?/, "");
+    const at = word.indexOf("=");
+    if (at >= 0) flags.set(word.slice(0, at), word.slice(at + 1));
+    else if (i + 1 < words.length && !words[i + 1].startsWith("-")) flags.set(word, words[++i]);
+    else flags.set(word, "true");
+  }
+  return flags;
+}
+
+function translate(flags) {
+  const given = ["server", "--json"];
+  const dropped = [];
+  for (const [flag, value] of flags) {
+    if (TLS.test(flag) && !(flag in SAME)) throw new Error(`--${flag}: quorate has no such flag`);
+    if (flag in SAME) given.push(`--${SAME[flag]}`, value);
+    else if (flag in DURATIONS) given.push(`--${DURATIONS[flag]}`, String(milliseconds(value)));
+    else if (flag === "auth-token") given.push(...authToken(value));
+    else if (flag in ADDRESSES) given.push(`--${ADDRESSES[flag]}`, webSocket(first(value)));
+    else if (!flag.startsWith("initial-cluster")) dropped.push(`--${flag}`);
+  }
+  const peers = flags.get("initial-cluster");
+  // Also for a member that joins: as with etcd, the others tell it who it is.
+  if (peers !== undefined) given.push("--initial-cluster", peers.split(",").map(peerUrl).join());
+  // etcd forgets nothing by itself unless it is told to.
+  if (!flags.has("auto-compaction-retention")) given.push("--auto-compaction-retention", "0");
+  return { given, dropped };
+}
+
+/** Whoever started an `etcd` waits for etcd's words. */
+function announce() {
+  const write = process.stdout.write.bind(process.stdout);
+  process.stdout.write = (chunk, ...more) => {
+    const text = String(chunk);
+    return write(text.includes('"event":"ready"') ? `${text}${READY}\n` : chunk, ...more);
+  };
+}
+
+if (!existsSync(MAIN)) throw new Error("quorate is not built yet: run `npm run build`");
+const flags = readFlags(process.argv.slice(2), process.env);
+if (flags.has("version")) {
+  const { ETCD_VERSION } = await import(VERSION.href);
+  console.log(`etcd Version: ${ETCD_VERSION}`);
+} else {
+  const { given, dropped } = translate(flags);
+  if (dropped.length > 0) console.error(`without a counterpart in quorate: ${dropped.join(" ")}`);
+  announce();
+  process.argv.splice(2, Infinity, ...given);
+  await import(MAIN.href);
+}

@@ -1,0 +1,23 @@
+/** Logs in, and writes a key for each line on stdin. See `test/compat/etcd-clients/logins.ts`. */
+import { createInterface } from "node:readline";
+import { setTimeout as delay } from "node:timers/promises";
+import { Etcd3 } from "etcd3";
+
+const hosts = process.env.ETCD_ENDPOINTS!.split(",").map((endpoint) => `http://${endpoint}`);
+const user = process.env.ETCD_USER!;
+const client = new Etcd3({ hosts, auth: { username: user, password: user } });
+
+for await (const key of createInterface({ input: process.stdin })) {
+  for (let isWritten = false; !isWritten; ) {
+    try {
+      await client.put(key).value("x").exec();
+      isWritten = true;
+    } catch (error) {
+      // A member that is gone is no fault. A login that is over is one.
+      if (/auth|user|permission/i.test((error as Error).message)) throw error;
+      await delay(100);
+    }
+  }
+  console.log(key);
+}
+client.close();

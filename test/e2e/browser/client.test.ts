@@ -1,0 +1,175 @@
+/** `quorate/client` as browsers, Deno and Bun get it: the file of the build. */
+import { spawn } from "node:child_process";
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { gzipSync } from "node:zlib";
+import type { Page } from "playwright-core";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
+import { built } from "../../support/build.ts";
+import { findBun } from "../../support/bun.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { listen } from "../../support/listen.ts";
+import { openNode } from "../../support/node.ts";
+import { binaryOf } from "../../support/registry.ts";
+
+const FILE = join(built(), "client.mjs");
+const GZIP_MAX = 55_000;
+
+test("the file has at most 55 KB, compressed", () => {
+  expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
+});
+
+/** All names that a file exports, those of types too. */
+function namesOf(file: string): string[] {
+  const lists = readFileSync(file, "utf8").matchAll(/^export (?:type )?\{([^}]*)\}/gm);
+  return [...lists].flatMap(([, list]) => list!.match(/\w+(?=\s*(,|$))/g) ?? []).toSorted();
+}
+
+test("it exports what the package exports, without members, files and certificates", () => {
+  const onNode = [
+    ...["Node", "NodeOptions", "MemberTls", "ClientTls", "Logger", "StaticMember", "RestoredMember"],
+    ...[
+      "RestoreSnapshotOptions",
+      "restoreSnapshot",
+      "SaveOptions",
+      "SnapshotSummary",
+      "saveSnapshot",
+      "snapshotStatus",
+    ],
+  ];
+  expect(namesOf("src/browser.ts")).toEqual(namesOf("src/index.ts").filter((name) => !onNode.includes(name)));
+});
+
+const browser = sharedBrowser();
+requireBrowser();
+
+/** Serves a page, and the client beside it. Returns the page's address. */
+async function site(): Promise<string> {
+  const head = '<!doctype html><script type="importmap">{"imports":{"quorate/client":"/client.mjs"}}</script>';
+  const server = createServer(({ url = "/" }, response) => {
+    const script = { "/client.mjs": FILE, "/anywhere.js": "examples/anywhere.js" }[url];
+    response.setHeader("content-type", script === undefined ? "text/html" : "text/javascript");
+    response.end(script === undefined ? head : readFileSync(script));
+  });
+  return `http://127.0.0.1:${await listen(server)}`;
+}
+
+async function open(url: string): Promise<Page> {
+  const page = await browser.page();
+  await page.goto(url);
+  return page;
+}
+
+/** Lines of a program, and a way to wait for one. */
+class Output {
+  readonly lines: string[] = [];
+  #waiting: (() => void)[] = [];
+
+  add(text: string): void {
+    this.lines.push(...text.trimEnd().split("\n"));
+    for (const look of this.#waiting.splice(0)) look();
+  }
+
+  async says(line: string): Promise<void> {
+    while (!this.lines.includes(line)) {
+      await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    }
+  }
+}
+
+/** A folder in which the example finds its package. */
+function project(endpoint: string): string {
+  const dir = temporaryDir();
+  mkdirSync(join(dir, "node_modules"));
+  symlinkSync(join(built(), ".."), join(dir, "node_modules/quorate"));
+  cpSync("examples/anywhere.js", join(dir, "anywhere.js"));
+  writeFileSync(join(dir, "package.json"), "{}");
+  for (const name of ["Bun", "Deno"]) writeFileSync(join(dir, `${name}.mjs`), visit(name, endpoint));
+  return dir;
+}
+
+/** Starts the example, in a page too. */
+const visit = (name: string, endpoint: string): string =>
+  `Object.assign(globalThis, { QUORATE_ENDPOINTS: "${endpoint}", VISITOR: "${name}" }); void import("./anywhere.js");`;
+
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
+  test("a page, a program on Deno and one on Bun share a lock, a configuration, and see each other", {
+    timeout: 600_000,
+  }, async () => {
+    const url = await site();
+    const node = await openNode({ allowedOrigins: [url] });
+    const client = node.client();
+    await client.put("example/greeting", '"hello"');
+    const page = await open(url);
+    const shown = new Output();
+    page.on("console", (message) => shown.add(message.text()));
+    page.on("pageerror", (error) => shown.add(String(error)));
+    await page.evaluate(visit("Chromium", node.clientUrl!));
+    await shown.says("Chromium works");
+    await shown.says("configured: hello");
+    await shown.says("there: Chromium");
+
+    const dir = project(node.clientUrl!);
+    const there = ["Chromium"];
+    const deno = await binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno");
+    const runtimes: [string, string | undefined, ...string[]][] = [
+      ["Bun", await findBun()],
+      ["Deno", deno, "run", "-A"],
+    ];
+    for (const [name, runtime, ...words] of runtimes) {
+      if (runtime === undefined) continue;
+      const output = new Output();
+      const program = spawn(runtime, [...words, `${name}.mjs`], { cwd: dir, stdio: ["ignore", "pipe", "pipe"] });
+      onTestFinished(() => void program.kill("SIGKILL"));
+      program.stdout.on("data", (data: Buffer) => output.add(data.toString()));
+      program.stderr.on("data", (data: Buffer) => output.add(data.toString()));
+      there.push(name);
+      const all = `there: ${there.toSorted().join(", ")}`;
+      await Promise.all([output.says(all), shown.says(all)]);
+      await client.put("example/greeting", JSON.stringify(`hello ${name}`));
+      await Promise.all([output.says(`configured: hello ${name}`), shown.says(`configured: hello ${name}`)]);
+      expect(output.lines).not.toContain(`${name} works`);
+      program.kill("SIGKILL");
+      await client.delete(`example/there/${name}`);
+      there.pop();
+    }
+  });
+
+  test("a watch goes on after the browser stood still while the member restarted", async () => {
+    const url = await site();
+    const dir = temporaryDir();
+    const node = await openNode({ dir, allowedOrigins: [url] });
+    const page = await open(url);
+    const shown = new Output();
+    page.on("console", (message) => shown.add(message.text()));
+    await page.evaluate(`import("./client.mjs").then(async ({ connect }) => {
+      const client = await connect({ endpoints: "${node.clientUrl}" });
+      const watch = client.watch("jobs/", { prefix: true });
+      await watch.opened();
+      console.log("watching");
+      for await (const { events } of watch) for (const { kv } of events) console.log(kv.keyText());
+    }) && undefined`);
+    await shown.says("watching");
+    await node.client().put("jobs/1", "");
+    await shown.says("jobs/1");
+    browser.sleep(true);
+    await node.close();
+    const again = await openNode({ dir, allowedOrigins: [url], listenClientUrl: node.clientUrl! });
+    for (const n of [2, 3, 4]) await again.client().put(`jobs/${n}`, "");
+    browser.sleep(false);
+    await shown.says("jobs/4");
+    expect(shown.lines).toEqual(["watching", "jobs/1", "jobs/2", "jobs/3", "jobs/4"]);
+  });
+
+  test("a page that a member does not allow learns why", async () => {
+    const node = await openNode();
+    const page = await open(await site());
+    const failure = await page.evaluate(`import("./client.mjs").then(async ({ connect }) => {
+      const client = await connect({ endpoints: "${node.clientUrl}" });
+      return client.get("key").catch(({ code, message }) => code + " " + message);
+    })`);
+    expect(failure).toMatch(/^UNAVAILABLE .*is the page's origin among the member's allowed origins\?/i);
+  });
+});

@@ -1,0 +1,43 @@
+/** When a change was made. The members remember which revision they had at which time. */
+import { afterEach, expect, test, vi } from "vitest";
+import { joined, revisionAt, timeOf } from "../../../src/ui/revision-times.ts";
+
+afterEach(() => void vi.useRealTimers());
+const at = (hours: number, minutes: number, seconds = 0) => new Date(2026, 4, 7, hours, minutes, seconds).getTime();
+const MOMENTS = [
+  { time: at(15, 8, 50), revision: 10 },
+  { time: at(15, 9), revision: 20 },
+  { time: at(15, 10), revision: 20 },
+  { time: at(15, 10, 10), revision: 30 },
+  { time: at(15, 40), revision: 40 },
+];
+
+test("a change has the time of the first moment that knows it, unless nobody looked for long", () => {
+  const times = [5, 10, 11, 20, 21, 30, 31, 40, 41].map((revision) => timeOf(MOMENTS, revision));
+  const [about9, about10] = ["about 15:09", "about 15:10"];
+  expect(times).toEqual([
+    "before 15:08",
+    "before 15:08",
+    about9,
+    about9,
+    about10,
+    about10,
+    "before 15:40",
+    "before 15:40",
+    "just now",
+  ]);
+  expect(timeOf([], 7)).toBe("");
+});
+
+test("a time leads to what the store had then", () => {
+  vi.useFakeTimers({ now: at(15, 45) });
+  const revisions = ["15:09", "15:10", "15:11", "15:44", "14:00", "15:50"].map((clock) => revisionAt(MOMENTS, clock));
+  // Nobody remembers 14:00, and 15:50 was yesterday.
+  expect(revisions).toEqual([20, 20, 30, 40, 10, 10]);
+});
+
+test("while nothing changes, only the first and the last moment are kept", () => {
+  const quiet = Array.from({ length: 9 }, (_, i) => ({ time: at(16, i), revision: 50 }));
+  expect(joined(MOMENTS, quiet)).toEqual([...MOMENTS, quiet[0], quiet[8]]);
+  expect(joined(MOMENTS, [{ time: at(15, 0), revision: 1 }])).toEqual(MOMENTS);
+});

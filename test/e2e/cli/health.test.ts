@@ -1,0 +1,91 @@
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { type Client, Node } from "../../../src/index.ts";
+import { typedAnywhere } from "../../../src/platform/node/own-command.ts";
+import { freeBlock } from "../../../src/platform/node/ports.ts";
+import { quorate, temporaryDir } from "../../support/cli.ts";
+
+let nodes: Node[];
+let client: Client;
+let env: Record<string, string>;
+
+beforeAll(async () => {
+  const port = await freeBlock(6);
+  const peers = ["n1", "n2", "n3"].map((name, i) => ({
+    ...{ name, peerUrl: `ws://127.0.0.1:${port + i}`, clientUrl: `ws://127.0.0.1:${port + 3 + i}` },
+  }));
+  nodes = await Promise.all(peers.map(({ name }) => Node.open({ name, peers })));
+  client = nodes[0]!.client();
+  for (const key of ["app/a/1", "app/a/2", "app/b", "z"]) await client.put(key, "1", { timeoutMs: 60_000 });
+  env = { QUORATE_ENDPOINTS: nodes.map((node) => node.clientUrl).join(",") };
+});
+
+afterAll(async () => {
+  for (const node of nodes) await node.close({ handOver: false });
+});
+
+describe("quorate tree", () => {
+  test("shows folders with their number of keys, and what is in them", async () => {
+    const tree = async (...args: string[]) => (await quorate(["tree", ...args], { env })).stdout;
+    expect(await tree()).toBe("app/  3\n  a/  2\n  b\nz\n");
+    expect(await tree("--depth", "1")).toBe("app/  3\nz\n");
+    expect(await tree("app/", "--limit", "1")).toBe("a/  2\n  1\n  ...\n...\n");
+    expect(await tree("--separator", "/a/", "--rev", "2")).toBe("app/a/  1\n  1\n");
+    expect(JSON.parse(await tree("app/", "-w", "json", "--depth", "1"))).toMatchObject({
+      entries: [
+        { key: Buffer.from("app/a/").toString("base64"), isFolder: true, count: 2 },
+        { key: Buffer.from("app/b").toString("base64"), count: 1, mod_revision: 4 },
+      ],
+    });
+  });
+});
+
+describe("quorate top", () => {
+  test("shows all members and what is wrong, without a terminal too", async () => {
+    const { code, stdout, stderr } = await quorate(["top", "-n", "2"], { env });
+    expect([code, stderr]).toEqual([0, ""]);
+    for (const name of ["n1", "n2", "n3"]) expect(stdout).toMatch(new RegExp(`\\| +${name} \\|`));
+    expect(stdout.match(/ leader \|/g)).toHaveLength(2);
+    expect(stdout.match(/^all is well$/gm)).toHaveLength(2);
+  });
+});
+
+describe("quorate doctor", () => {
+  test("finds nothing on a healthy cluster, and names each trouble with a command", async () => {
+    const { code, stdout, stderr } = await quorate(["doctor"], { env });
+    expect([code, stderr]).toEqual([0, ""]);
+    expect(stdout).toMatch(/^all is well: 3 members, n\d leads, revision 5\n$/);
+
+    const [gone] = nodes.splice(2, 1);
+    await gone!.close();
+    expect(await quorate(["doctor"], { env })).toEqual({
+      ...{ code: 1, stderr: "" },
+      stdout:
+        "warning: n3 does not answer\n" +
+        "  Start the member. If its data is lost, replace it. If nobody needs it, remove it.\n" +
+        // The members run within this program, and nobody knows how it was started.
+        `  ${typedAnywhere("quorate status")}\n`,
+    });
+    const { stdout: json } = await quorate(["doctor", "-w", "json"], { env });
+    expect(JSON.parse(json)).toMatchObject({
+      healthy: false,
+      findings: [{ id: "MemberDown", member: "n3" }],
+    });
+    expect((await quorate(["doctor", "-w", "table"], { env })).stdout).toMatch(/\| +warning \| +n3 \|/);
+  });
+
+  test("says it when no member answers at all", async () => {
+    // Who runs quorate through npm has it in no folder of the PATH.
+    const none = { QUORATE_ENDPOINTS: "127.0.0.1:1,127.0.0.1:2", npm_command: "exec" };
+    for (const [cwd, start] of Object.entries({
+      [temporaryDir()]: "npx quorate cluster",
+      [process.cwd()]: "npm start",
+    })) {
+      const { code, stdout, stderr } = await quorate(["doctor"], { env: none, cwd });
+      expect([code, stderr]).toEqual([1, ""]);
+      expect(stdout).toBe(
+        "critical: no member of the cluster answers\n" +
+          `  Start the members. If they run, look at the network and their certificates.\n  cd ${cwd} && ${start}\n`,
+      );
+    }
+  });
+});

@@ -1,0 +1,42 @@
+/** What the `member` commands print is done as it stands. */
+import { expect, onTestFinished, test } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { memberId, revision, term } from "../../../src/base/ids.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { Header, type Member } from "../../../src/protocol/key-value.ts";
+import type { Response } from "../../../src/protocol/responses.ts";
+import { ClientListener } from "../../../src/server/listeners/websocket.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { quorate } from "../../support/cli.ts";
+import { STAMP, serviceOf } from "../../support/service.ts";
+
+test("a replacement that stops half-way prints the command that brings it to its end", async () => {
+  const place = { peerUrls: ["ws://127.0.0.1:2"], clientUrls: [], isLearner: false };
+  const lost: Member = { ...place, id: memberId(2n), name: "n2" };
+  const added: unknown[] = [];
+  const answer = (more: object): Response => ({
+    header: new Header(STAMP.clusterId, STAMP.memberId, revision(5), term(2)),
+    result: { kind: "members", members: [self, lost], ...more },
+  });
+  // A member whose cluster loses its majority between the two changes.
+  const service = serviceOf(new NodeClock(), {
+    handle: async (request) => {
+      if (request.kind !== "memberAdd") return answer({});
+      added.push(request.peerUrls);
+      if (added.length === 1) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
+      return answer({ member: { ...lost, name: "" } });
+    },
+  });
+  const listener = new ClientListener(service, {
+    ...{ network: new WebSocketNetwork(), url: "ws://127.0.0.1:0", allowedOrigins: [], maxFrameBytes: 2 << 20 },
+  });
+  const url = await listener.listen();
+  onTestFinished(() => listener.close());
+  const self: Member = { ...place, id: memberId(1n), name: "n1", clientUrls: [url] };
+
+  const stopped = await quorate(["member", "replace", "n2", "--endpoints", url]);
+  expect(stopped.code).toBe(1);
+  const [, printed] = /run `quorate (.*)`/.exec(stopped.stderr)!;
+  expect(await quorate(printed!.split(" "))).toMatchObject({ code: 0 });
+  expect(added).toEqual([lost.peerUrls, lost.peerUrls]);
+});

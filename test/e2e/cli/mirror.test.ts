@@ -1,0 +1,158 @@
+import { expect, onTestFinished, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { deferred } from "../../../src/base/deferred.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import { prng } from "../../../src/base/prng.ts";
+import { compareClusters } from "../../../src/cli/diff.ts";
+import { mirror } from "../../../src/cli/mirror.ts";
+import { Client } from "../../../src/client/client.ts";
+import { op } from "../../../src/client/txn.ts";
+import type { Node } from "../../../src/node/node.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { NodeRandom } from "../../../src/platform/node/random.ts";
+import { connectChannel } from "../../../src/transport/client-channel.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { quorate, start } from "../../support/cli.ts";
+import { cutting } from "../../support/cutting.ts";
+import { openNode } from "../../support/node.ts";
+import { testSeed } from "../../support/seed.ts";
+
+async function fill(client: Client, keys: number): Promise<void> {
+  for (let i = 0; i < keys; i += 100) {
+    const puts = Array.from({ length: 100 }, (_, j) => op.put(`key/${i + j}`, `${i + j}`));
+    await client
+      .txn()
+      .then(...puts)
+      .commit();
+  }
+}
+
+test("mirror copies all keys, then each change, until Ctrl-C", async () => {
+  const [one, two] = [await openNode(), await openNode()];
+  const [from, to] = [one.client(), two.client()];
+  const ways = ["--from", one.clientUrl!, "--to", two.clientUrl!];
+  await fill(from, 500);
+  const { id: lease } = await from.lease.grant(60);
+  await from.put("lock/a", "held", { lease });
+  await to.put("old", "1");
+
+  const refused = await quorate(["mirror", ...ways]);
+  expect(refused).toMatchObject({
+    code: 1,
+    stdout: "",
+    stderr: expect.stringMatching(/^Error: --to already holds keys\. .*--replace/),
+  });
+  expect((await to.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["old"]);
+
+  const running = start(["mirror", ...ways, "--replace"]);
+  await running.until(({ stdout }) => stdout.includes("\n"));
+  expect(running.stdout).toBe("copied 500 keys. Now copying each change, until Ctrl-C\n");
+  await from.put("key/7", "new");
+  await from.delete("key/8");
+  await from.put("key/9", "9", { lease });
+  // Those on leases are named, and nothing else differs.
+  const watch = to.watch("end");
+  await from.put("end", "1");
+  await watch.next();
+  expect((await quorate(["diff", ...ways])).stdout).toMatch(
+    /^! key\/9\n! lock\/a\n--from: 501 keys, 2 on leases; --to: 499 keys/,
+  );
+  await from.lease.revoke(lease);
+  expect(await quorate(["diff", ...ways])).toMatchObject({
+    code: 0,
+    stdout: expect.stringMatching(/\nno difference\n$/),
+  });
+
+  running.kill("SIGINT");
+  expect(await running.ended).toMatchObject({ code: 0, stderr: "" });
+  expect((await to.get("quorate/", { prefix: true })).count).toBe(0);
+});
+
+test("mirror refuses to copy a cluster to itself, and its locks stay", async () => {
+  const node = await openNode();
+  const client = node.client();
+  const { id: lease } = await client.lease.grant(60);
+  await client.put("lock/a", "held", { lease });
+  const ran = await quorate(["mirror", "--from", node.clientUrl!, "--to", node.clientUrl!, "--replace"]);
+  expect(ran).toEqual({ code: 128, stdout: "", stderr: "Error: --from and --to are the same cluster\n" });
+  expect((await client.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["lock/a"]);
+});
+
+test("connections that are cut and leaders that lose their answers leave no difference", async () => {
+  const [one, two] = [await openNode(), await openNode()];
+  const [original, copy] = [one.client(), two.client()];
+  const chance = prng(testSeed());
+  const clock = new NodeClock();
+  const network = new WebSocketNetwork();
+  let cuts = 0;
+  let elections = 0;
+  const unsteady = async (node: Node): Promise<Client> => {
+    const client = await Client.open({
+      ...{ clock, random: new NodeRandom(), endpoints: [node.clientUrl!], exactlyOnce: false },
+      dial: async (endpoint, timeoutMs) => {
+        const connection = await network.dial(endpoint, { maxFrameBytes: 1 << 24, timeoutMs });
+        const cut = (): boolean => chance() < 0.05 && ++cuts > 0;
+        const channel = await connectChannel(cutting(connection, cut), { clock, log: silent, timeoutMs });
+        const call = channel.call.bind(channel);
+        channel.call = async (request, options) => {
+          const answer = await call(request, options);
+          if (chance() < 0.05 && ++elections > 0) throw new StoreError("LEADER_CHANGED", { outcome: "unknown" });
+          return answer;
+        };
+        return channel;
+      },
+    });
+    onTestFinished(() => client.close());
+    return client;
+  };
+  await fill(original, 500);
+  const over = new AbortController();
+  const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
+  const copied = deferred<void>();
+  const mirroring = mirror(await unsteady(one), await unsteady(two), {
+    ...{ ...options, replace: true, onTrouble() {} },
+    onCopied: () => copied.resolve(),
+  });
+  await Promise.race([copied.promise, mirroring]);
+  // One key again and again: a change that came late would show.
+  for (let i = 0; i < 300; i++) await original.put(`key/${i % 10}`, `${i}`);
+  const compared = await compareClusters(original, copy, { ...options, settleMs: 60_000 });
+  expect(compared).toMatchObject({ found: [], to: { keys: 500 } });
+  expect(Math.min(cuts, elections)).toBeGreaterThan(1);
+  over.abort();
+  await mirroring;
+});
+
+test("mirror copies the longest values, and many at once to a member that takes only short requests", async () => {
+  const [one, two] = [await openNode(), await openNode({ maxRequestBytes: 10_000 })];
+  const [from, to] = [one.client(), two.client()];
+  let longest = 10_000;
+  while (
+    !(await to.put("a", "x".repeat(longest)).then(
+      () => true,
+      () => false,
+    ))
+  )
+    longest -= 1;
+  await to.delete("a");
+  for (let i = 0; i < 20; i++) await from.put(`key/${i}`, "x".repeat(i % 10 === 0 ? longest - 5 : 2_000));
+  const over = new AbortController();
+  const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
+  const copied = deferred<number>();
+  const mirroring = mirror(from, to, { ...options, replace: false, onTrouble() {}, onCopied: copied.resolve });
+  expect(await Promise.race([copied.promise, mirroring])).toBe(20);
+  await from.put("key/0", "y".repeat(longest - 4));
+  const copies = to.watch("kk", { prefix: true });
+  await copies.opened();
+  const name = "k".repeat(longest - 4);
+  await from.put(name, "");
+  await copies.next();
+  await from.delete(name);
+  await copies.next();
+  await copies.close();
+  const compared = await compareClusters(from, to, { ...options, settleMs: 60_000 });
+  expect(compared).toMatchObject({ found: [], to: { keys: 20 } });
+  over.abort();
+  await mirroring;
+});

@@ -1,0 +1,64 @@
+/** `quorate auth`, `user` and `role`: etcdctl's output, from an open store to a closed one. */
+import { expect, test } from "vitest";
+import { Node } from "../../../src/node/node.ts";
+import { quorate } from "../../support/cli.ts";
+import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
+
+test("users, roles and permissions, from an open store to a closed one and back", async () => {
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  const endpoints = new URL(node.clientUrl!).host;
+  const run = async (line: string, stdin = ""): Promise<string> => {
+    const args = line.split(" ").map((word) => (word === "''" ? "" : word));
+    const { code, stdout, stderr } = await quorate(["--endpoints", endpoints, ...args], { stdin });
+    return `${stdout}${stderr}${code === 0 ? "" : `exit ${code}`}`;
+  };
+
+  expect(await run("user list")).toBe("");
+  expect(await run("user add root:secret")).toBe("User root created\n");
+  expect(await run("user add ann --interactive=false", "pass word\n")).toBe("User ann created\n");
+  expect(await run("user add ben --no-password")).toBe("User ben created\n");
+  expect(await run("user add :pw")).toMatch(/^Error: empty user name is not allowed\nexit 128$/i);
+  expect(await run("role add app")).toBe("Role app created\n");
+  expect(await run("role grant-permission app readwrite app/ --prefix")).toBe("Role app updated\n");
+  expect(await run("role grant-permission app read x --from-key")).toBe("Role app updated\n");
+  expect(await run("role get app")).toBe(
+    "Role app\nKV Read:\n\t[app/, app0) (prefix app/)\n\t[x, <open ended>\nKV Write:\n\t[app/, app0) (prefix app/)\n",
+  );
+  expect(await run("role revoke-permission app x --from-key")).toBe(
+    "Permission of range [x, <open ended> is revoked from role app\n",
+  );
+  expect(await run("user grant-role ann app")).toBe("Role app is granted to user ann\n");
+  expect(await run("user get ann")).toBe("User: ann\nRoles: app\n");
+  expect(await run("auth enable")).toBe(
+    "Authentication Enabled\nwarning: without a role these users reach no key: ben\n",
+  );
+
+  expect(await run("get app/1")).toMatch(/this cluster has users: give `--user NAME`, or set QUORATE_USER\nexit 1$/);
+  expect(await run("auth status")).toBe("Authentication Status: true\nAuthRevision: 11\n");
+  expect(await run("put app/1 x --user ann:pass word".replace("pass word", "wrong"))).toMatch(/authentication failed/);
+  expect(await run("user passwd ann --interactive=false --user root:secret", "new\n")).toBe("Password updated\n");
+  expect(await run("put app/1 x --user ann:new")).toBe("OK\n");
+  expect(await run("put other x --user ann:new")).toMatch(/permission denied.*\nexit 1$/);
+  expect(await run("user list -w json --user root:secret")).toMatch(
+    /^\{"header":\{.*\},"users":\["ann","ben","root"\]\}\n$/,
+  );
+  expect(await run("role list -w json --user root:secret")).toMatch(/^\{"header":\{.*\},"roles":\["app","root"\]\}\n$/);
+  expect(await run("user get ann --detail --user root:secret")).toMatch(/^User: ann\n\nRole app\n/);
+  expect(await run("auth disable --user root:secret")).toBe("Authentication Disabled\n");
+  expect(await run("get app/1")).toBe("app/1\nx\n");
+}, 120_000);
+
+test("a command logs in with a token of another program, as etcdctl does", async () => {
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", jwtKeyFile: jwtKeyFile() });
+  const own = node.client();
+  await own.request({ kind: "userAdd", name: "root", password: "root" });
+  await own.request({ kind: "userGrantRole", name: "root", role: "root" });
+  await own.request({ kind: "authEnable" });
+  const put = ["put", "a", "1", "--endpoints", new URL(node.clientUrl!).host];
+  const token = tokenOf("root");
+  expect(await quorate([...put, "--auth-jwt-token", token])).toMatchObject({ code: 0, stdout: "OK\n" });
+  const ran = await quorate(put, { env: { ETCDCTL_AUTH_JWT_TOKEN: token } });
+  expect(ran).toMatchObject({ code: 0, stdout: "OK\n", stderr: "" });
+  const twice = await quorate([...put, "--auth-jwt-token", token, "--user", "root:root"]);
+  expect(twice).toMatchObject({ code: 128, stderr: expect.stringContaining("either") });
+});

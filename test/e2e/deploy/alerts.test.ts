@@ -1,0 +1,212 @@
+/**
+ * The alert rules in `deploy/prometheus` and the panels of the dashboard, against what members export. Each alert's cause is made in the
+ * simulator, where an hour takes a moment; `promtool` evaluates the rules on the pages that Prometheus would have read.
+ */
+import { execFileSync } from "node:child_process";
+import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
+import { built } from "../../support/build.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { writeEtcdRules } from "../../support/etcd-mixin.ts";
+import {
+  accepts,
+  type Cluster,
+  hasPromtool,
+  NAMES,
+  RULES,
+  type Scenario,
+  Scrapes,
+  watched,
+} from "../../support/scrapes.ts";
+
+const alerts = [...readFileSync(RULES, "utf8").matchAll(/alert: (\w+)/g)].map(([, name]) => name!);
+const dashboard = JSON.parse(readFileSync("deploy/grafana/quorate.json", "utf8")) as {
+  readonly panels: readonly { readonly targets: readonly { readonly expr: string }[] }[];
+};
+const panels = dashboard.panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.replaceAll("$job", "quorate")));
+
+const root = temporaryDir(afterAll);
+
+const ETCD_RULES = join(root, "etcd.yml");
+const hasEtcdRules = hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
+
+/** Of the process alone. */
+const PROCESS = ["QuorateBusyLoop", "QuorateDescriptors"];
+
+/** Two worlds with several causes each, and the alerts that these have. */
+const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [
+  [
+    "a slow disk, a full store, a member that is cut off, leases that are gone and an old certificate",
+    [
+      ...["QuorateSlowWrites", "QuorateSlowDisk", "QuorateSpace"],
+      ...["QuorateMemberBehind", "QuorateLeaseRenewalsFail", "QuorateCertificateEnds", "QuorateKeyMemory"],
+      ...["QuorateDiskFull", "QuorateClock"],
+    ],
+    {
+      process: { diskBytes: 1e11, diskFreeBytes: 5e8 },
+      certificateDays: 13,
+      world: { syncMs: [120, 200], memoryBytes: 900_000 },
+      server: { quotaBytes: 1_000_000 },
+      cause: ({ world }) => {
+        world.host("n2").drift.jumpWall(-3_000);
+        for (const other of ["n1", "n2"]) {
+          world.network.cut("n3", other);
+          world.network.cut(other, "n3");
+        }
+      },
+      load: (cluster, second) => {
+        cluster.ask({ kind: "leaseKeepAlive", id: leaseId(99n) });
+        if (second >= 140 && second < 160) for (let i = 0; i < 1_500; i++) cluster.put(`many${i}`);
+        if (second >= 160 && second < 360) cluster.put(`large${second}`, 20_000);
+      },
+    },
+  ],
+  [
+    "leaders that hang, then a member that dies, then another",
+    ["QuorateLeaderChanges", "QuorateMemberDown", "QuorateNoLeader"],
+    {
+      load: (cluster, second) => {
+        const { leader, world } = cluster;
+        if (second < 360 && second % 60 === 0 && leader !== "") {
+          world.host(leader).pause();
+          world.clock.after(20_000, () => world.host(leader).resume());
+        }
+        if (second === 400) cluster.kill("n3");
+        if (second === 600) cluster.kill("n2");
+      },
+    },
+  ],
+];
+
+test.skipIf(!hasPromtool)(
+  "no alert fires in an hour of normal load, and each panel shows something",
+  { timeout: 120_000 },
+  async () => {
+    // One change of leaders is among it.
+    const load = (cluster: Cluster, second: number): void => {
+      for (let i = 0; i < 20; i++) cluster.put(`k${second % 100}/${i}`);
+      if (second === 1_800) cluster.moveLeader();
+    };
+    const scrapes = await watched(
+      { minutes: 60, load },
+      new Scrapes(hasEtcdRules ? [RULES, ETCD_RULES] : [RULES], panels.join()),
+    );
+    scrapes.check([], "");
+    expect([...scrapes.found]).toEqual([]);
+    scrapes.haveValues(panels);
+  },
+);
+
+test.skipIf(!hasPromtool).each(TORMENTED)("alerts and findings tell of %s", async (_, firing, scenario) => {
+  const scrapes = await watched(scenario);
+  scrapes.check(firing, `,alertname=~"${firing.join("|")}"`);
+  // Prometheus still reaches a member that is cut off from the others. They do not.
+  const found = firing.map((name) => name.replace(/^Quorate/, "").replace("MemberBehind", "MemberDown"));
+  expect([...scrapes.found]).toEqual(expect.arrayContaining(found));
+});
+
+test.skipIf(!hasPromtool)(
+  "QuorateClusterDown fires when no member answers, and when Prometheus knows none any more",
+  () => {
+    for (const pages of [NAMES.map((name) => [name, undefined] as const), []]) {
+      const scrapes = new Scrapes();
+      for (let i = 0; i < 10; i++) scrapes.add(new Map(NAMES.map((name) => [name, ""])));
+      for (let i = 0; i < 10; i++) scrapes.add(new Map(pages));
+      scrapes.check(["QuorateClusterDown"], ',severity="critical"');
+    }
+  },
+);
+
+test.skipIf(!hasPromtool)(
+  "QuorateNoBackup fires a day after the last backup, or after the first day without one",
+  () => {
+    const page = (at: number): string => `quorate_last_backup_timestamp_seconds ${at}\n`;
+    const after = (hours: number, pageAt: (minute: number) => string): Scrapes => {
+      const scrapes = new Scrapes();
+      for (let i = 0; i < hours * 60; i++) scrapes.add(new Map([["n1", pageAt(i)]]));
+      return scrapes;
+    };
+    const none = ',alertname="QuorateNoBackup"';
+    after(20, () => page(0)).check([], none);
+    after(25, () => page(0)).check(["QuorateNoBackup"], none);
+    // The member restarts an hour after its last backup.
+    const restarted = (minute: number): string => page(minute > 660 ? 0 : 36_000);
+    after(33, restarted).check([], none);
+    after(35, restarted).check(["QuorateNoBackup"], none);
+  },
+);
+
+test.skipIf(!hasPromtool)("QuorateDiffers fires when a member reports a state hash mismatch", () => {
+  const scrapes = new Scrapes();
+  for (let i = 0; i < 4; i++) scrapes.add(new Map([["n1", "quorate_state_hash_mismatch 1\n"]]));
+  scrapes.check(["QuorateDiffers"], ',alertname="QuorateDiffers"');
+});
+
+test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes minutes to apply", async () => {
+  let pauseMs = 0;
+  const scrapes = await watched({
+    minutes: 6,
+    turns: { steps: 16, pauseMs: () => pauseMs },
+    load: (cluster, second) => {
+      if (second === 120) for (let i = 0; i < 200; i++) cluster.put(`many/${i}`);
+      if (second !== 130) return;
+      pauseMs = 30_000;
+      cluster.ask({ kind: "deleteRange", key: encodeUtf8("many/"), rangeEnd: encodeUtf8("many0") });
+    },
+  });
+  scrapes.check(["QuorateApplyStalled"], ',alertname="QuorateApplyStalled"');
+  expect([...scrapes.found]).toContain("ApplyStalled");
+});
+
+test.skipIf(!hasPromtool)("QuorateDescriptors and QuorateBusyLoop fire", () => {
+  // A process that has nearly used up what it may open and works for long at a time, and its page for ten minutes.
+  const program = `
+    import { openSync } from "node:fs";
+    import { NodeMetrics } from ${JSON.stringify(join(built(), "node/metrics.js"))};
+    import { figuresText } from ${JSON.stringify(join(built(), "server/metrics/registry.js"))};
+    for (let i = 0; i < 100; i++) openSync("/dev/null");
+    const metrics = new NodeMetrics();
+    // The system answers a moment later.
+    while (metrics.process().openFiles === 0) await new Promise((resolve) => setTimeout(resolve));
+    for (let i = 0; i < 5; i++) {
+      for (const until = performance.now() + 150; performance.now() < until; );
+      await new Promise((resolve) => setTimeout(resolve));
+    }
+    // Of all other parts of a member, the page shows nothing.
+    const known = { [Symbol.toPrimitive]: () => "", [Symbol.iterator]: () => [].values(), map: () => [], flatMap: () => [] };
+    const nothing = new Proxy(() => nothing, { get: (_, name) => known[name] ?? nothing });
+    const member = new Proxy({ process: metrics.process() }, { get: (of, name) => of[name] ?? nothing });
+    process.stdout.write(await metrics.render(() => figuresText(member)), () => process.exit());`;
+  const file = join(root, "open.mjs");
+  writeFileSync(file, program);
+  const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$1"`, process.execPath, file], {
+    encoding: "utf8",
+  });
+  const scrapes = new Scrapes();
+  for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
+  scrapes.check(PROCESS, `,alertname=~"${PROCESS.join("|")}"`);
+});
+
+test.skipIf(!hasEtcdRules)("etcd's alert tells of a store that is mostly free space", () => {
+  const scrapes = new Scrapes([ETCD_RULES]);
+  const page = "etcd_mvcc_db_total_size_in_bytes 500000000\netcd_mvcc_db_total_size_in_use_in_bytes 200000000\n";
+  for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
+  scrapes.check(["etcdDatabaseHighFragmentationRatio warning"], ',alertname=~".*Fragment.*"');
+});
+
+test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
+  const dir = join(root, "prometheus");
+  cpSync("deploy/prometheus", dir, { recursive: true });
+  mkdirSync(join(dir, "certs"));
+  for (const file of ["ca.crt", "client.crt", "client.key"]) writeFileSync(join(dir, "certs", file), "");
+  accepts("check", "config", join(dir, "prometheus.yml"));
+});
+
+test("each alert has its cause here", () => {
+  const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
+  firing.push("QuorateDiffers", "QuorateApplyStalled");
+  expect(firing.sort()).toEqual([...alerts].sort());
+});

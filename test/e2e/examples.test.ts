@@ -1,0 +1,126 @@
+/** The examples run as they stand, each as a program of its own, against a member that the test opens. */
+import { readdirSync, readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import type { Client } from "../../src/client/client.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { type Running, start } from "../support/cli.ts";
+import { openNode } from "../support/node.ts";
+
+/** Those that end by themselves, with their output. */
+const OUTPUT: Readonly<Record<string, string>> = {
+  "backup.ts": "saved revision 2\nrestored hello at revision 1000000002\n",
+  "client.ts":
+    "members: 1\nlease granted for 30 s\n" +
+    "get services/7 { host: '10.0.0.7', port: 80 }\nput services/7\ndelete services/7\n",
+  "embedded.ts": "hello\nnobody else is here\n",
+  "initialize-once.ts": "10 processes, 1 initialization, all done: true\n",
+  "shop.ts": "all orders are done, each once\n",
+  "job-queue.ts": "20 jobs done, each once; 1 left after 10 tries\n",
+};
+/** Those that run on, each with a test of its own below. */
+const STORIES = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
+
+test("every example has its output here, is short, and stands in the README", () => {
+  const names = readdirSync("examples").filter((name) => name.endsWith(".ts"));
+  expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...STORIES].toSorted());
+  for (const name of names) {
+    const most = { "job-queue.ts": 90, "shop.ts": 150 }[name] ?? 40;
+    expect(readFileSync(`examples/${name}`, "utf8").split("\n").length, name).toBeLessThan(most);
+    expect(readFileSync("README.md", "utf8")).toContain(`(examples/${name})`);
+  }
+});
+
+async function member(): Promise<{ readonly client: Client; readonly env: Readonly<Record<string, string>> }> {
+  const node = await openNode();
+  return { client: node.client(), env: { QUORATE_ENDPOINTS: node.clientUrl! } };
+}
+
+const run = (name: string, env: Readonly<Record<string, string>>, ...args: readonly string[]): Running =>
+  start(args, { env, program: [...RUN_TS, `examples/${name}`] });
+
+/** Waits until this is the last line of an example. */
+const says = (example: Running, line: string): Promise<void> =>
+  example.until(({ stdout }) => stdout.endsWith(`${line}\n`));
+
+test.each(Object.entries(OUTPUT))("%s", async (name, expected) => {
+  const { env } = await member();
+  expect(await run(name, env).ended).toEqual({ code: 0, stdout: expected, stderr: "" });
+});
+
+test("config-watcher.ts", async () => {
+  const { client, env } = await member();
+  const put = (value: string) => client.put("config/feature", value);
+  const program = run("config-watcher.ts", env);
+  await says(program, "nothing is configured");
+  await put('{"enabled":true,"percentage":10,"region":"eu"}');
+  await says(program, "on for 10 % in eu");
+  const { revision } = await put('{"enabled":true,"percentage":101,"region":"eu"}');
+  await says(program, `not valid (${revision}), still 10 %`);
+  await put('{"enabled":false,"percentage":10,"region":"eu"}');
+  await says(program, "off");
+  program.child.kill("SIGTERM");
+  expect(await program.ended).toMatchObject({ code: 0 });
+});
+
+test("growing.ts", { timeout: 300_000 }, async () => {
+  expect(await run("growing.ts", {}, String(await freeBlock(6))).ended).toEqual({
+    ...{ code: 0, stderr: "" },
+    stdout: "2 members\n3 members\nwithout the first: hello\n",
+  });
+});
+
+test("leader-election.ts", { timeout: 300_000 }, async () => {
+  const { client, env } = await member();
+  const worked = async (name: string): Promise<void> => {
+    while ((await client.get("example/worked")).kvs[0]?.text() !== name);
+  };
+  const a = run("leader-election.ts", env, "a");
+  await says(a, "a leads");
+  await worked("a");
+  const b = run("leader-election.ts", env, "b");
+  const candidates = async () => (await client.get("example/leader/", { prefix: true })).kvs;
+  while ((await candidates()).length < 2);
+  // The leader's session is lost: the other leads, and it stands again.
+  await client.lease.revoke((await candidates()).find((kv) => kv.text() === "a")!.lease);
+  await says(a, "a leads no more");
+  await says(b, "b leads");
+  await worked("b");
+  b.child.kill("SIGTERM");
+  await says(b, "b leads no more");
+  expect(await b.ended).toMatchObject({ code: 0 });
+  await says(a, "a leads");
+  a.child.kill("SIGTERM");
+  expect(await a.ended).toMatchObject({ code: 0 });
+  expect(a.stdout).toBe("a leads\na leads no more\na leads\na leads no more\n");
+});
+
+test("shop.ts, as real processes of which two are killed", { timeout: 300_000 }, async () => {
+  const { client, env } = await member();
+  await client.put("config/limits", '{ "ordersPerMinute": 1000 }');
+  const port = await freeBlock(2);
+  const webs = await Promise.all(
+    ["web1", "web2"].map(async (name, i) => {
+      const program = run("shop.ts", env, "web", name, String(port + i));
+      await says(program, `${name} takes orders`);
+      return program;
+    }),
+  );
+  const workers = ["worker1", "worker2"].map((name) => run("shop.ts", env, "worker", name));
+  const order = async (web: number) => (await fetch(`http://127.0.0.1:${port + web}/ada`)).status;
+  const done = async (orders: number): Promise<string> => {
+    for await (const { events } of client.watch("report", { startRevision: 1 })) {
+      const report = events.at(-1)!.kv.json<{ by: string; orders: number }>();
+      if (report.orders === orders) return report.by;
+    }
+    return expect.fail("the watch ended");
+  };
+  expect([await order(0), await order(1)]).toEqual([202, 202]);
+  const first = await done(2);
+  for (const program of [webs[1]!, workers[first === "worker1" ? 0 : 1]!]) {
+    program.child.kill("SIGKILL");
+    await program.ended;
+  }
+  expect(await order(0)).toBe(202);
+  expect(await done(3)).not.toBe(first);
+});

@@ -1,0 +1,206 @@
+/** The packed file, as users install it, on each runtime and in the output of each bundler. `program.mjs` does the same everywhere. */
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, it } from "vitest";
+import { findBun } from "../../support/bun.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { installPacked, ROOT, run } from "../../support/packages.ts";
+import { binaryOf, installed, nodeOf } from "../../support/registry.ts";
+
+const project = temporaryDir(afterAll);
+const program = join(project, "program.mjs");
+/** Paths of the files in it. */
+let packed: readonly string[] = [];
+
+beforeAll(async () => {
+  packed = await installPacked(project);
+  cpSync(join(ROOT, "test/e2e/package/program.mjs"), program);
+});
+
+/** Each keeps its data in a folder of its own. */
+function folder(name: string): string {
+  const dir = join(project, name);
+  mkdirSync(dir);
+  return dir;
+}
+
+/** The files below a directory, with their paths. */
+function filesIn(dir: string): string[] {
+  const entries = readdirSync(dir, { recursive: true, withFileTypes: true });
+  return entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
+}
+
+const bundledCode = (): string =>
+  filesIn(join(project, "node_modules/quorate/dist/cjs"))
+    .map((file) => readFileSync(file, "utf8"))
+    .join("\n");
+
+it("takes at most 12 MB when it is installed, with its dependencies", () => {
+  const bytes = filesIn(join(project, "node_modules")).reduce((sum, file) => sum + statSync(file).size, 0);
+  expect(bytes).toBeLessThanOrEqual(12_000_000);
+});
+
+it("installs no package that it bundles, and loads each dependency", () => {
+  const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
+  const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
+  expect(bundled).toContain("commander");
+  expect(bundled.filter((name) => existsSync(join(project, "node_modules", name)))).toEqual([]);
+
+  const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
+  const code = bundledCode();
+  const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*"${name}["/]`).test(code);
+  // `level` loads `classic-level`, which is a dependency only to pin its version.
+  expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
+});
+
+it("contains the pages that its messages refer to", () => {
+  const pages = new Set(bundledCode().match(/\bdocs\/[\w/-]+\.md/g));
+  expect(pages.size).toBeGreaterThan(0);
+  expect([...pages].filter((page) => !packed.includes(page))).toEqual([]);
+});
+
+it("makes certificates, and speaks TLS", async () => {
+  const dir = folder("tls");
+  expect(await run(dir, "npx", "quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
+  const tls = `import { connect, Node } from "quorate";
+    const folder = (name, file) => ({ trustedCaFile: "certs/ca.crt", certFile: \`certs/\${name}/\${file}.crt\`, keyFile: \`certs/\${name}/\${file}.key\` });
+    const node = await Node.open({ listenClientUrl: "https://localhost:0", tls: folder("localhost", "member") });
+    const client = await connect({ endpoints: node.clientUrl, tls: folder("client", "client") });
+    await client.put("greeting", "hello");
+    console.log((await client.get("greeting")).kvs[0].text());
+    await client.close();
+    await node.close();`;
+  writeFileSync(join(dir, "program.mjs"), tls);
+  expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
+});
+
+it("is a small download, and no tool that checks packages finds a fault", { timeout: 600_000 }, async ({ skip }) => {
+  const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
+  expect(statSync(file).size).toBeLessThan(900_000);
+  const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
+  if (tools === undefined) return skip("needs publint and attw from npm's registry");
+  expect(await run(tools, "npx", "publint", "--strict", file)).toContain("All good");
+  // `quorate/client` is an ES module only, because browsers read nothing else.
+  const checked = await run(tools, "npx", "attw", "--ignore-rules", "cjs-resolves-to-esm", "--", file);
+  expect(checked).toContain("No problems found");
+});
+
+it("compiles with a new compiler, whatever the options say about types", { timeout: 600_000 }, async ({ skip }) => {
+  const tools = await installed("typescript@7.1.2", "@types/node@26.6.12");
+  if (tools === undefined) return skip("needs typescript from npm's registry");
+  const tsc = join(tools, "node_modules/.bin/tsc");
+  const app = folder("compiled");
+  const [first] = /(?<=```ts\n)[^`]+/.exec(readFileSync(join(ROOT, "README.md"), "utf8"))!;
+  writeFileSync(join(app, "app.ts"), `${first}export * from "quorate/testing";\n`);
+  writeFileSync(join(app, "package.json"), '{ "type": "module" }');
+  mkdirSync(join(app, "node_modules"));
+  symlinkSync(join(tools, "node_modules/@types"), join(app, "node_modules/@types"));
+  const compile = () => run(app, tsc, "--noEmit", "--skipLibCheck", "false", "-p", ".");
+  await run(app, tsc, "--init");
+  expect(await compile()).toBe("");
+  writeFileSync(join(app, "tsconfig.json"), '{ "compilerOptions": { "target": "es2022" } }');
+  expect(await compile()).toBe("");
+  expect(await run(app, join(ROOT, "node_modules/.bin/tsx"), "app.ts")).toBe("hello\nnobody else is here\n");
+
+  // A page has no types of Node.js.
+  rmSync(join(app, "node_modules"), { recursive: true });
+  writeFileSync(
+    join(app, "app.ts"),
+    'import { connect } from "quorate/client";\nexport const client = await connect();\n',
+  );
+  expect(await compile()).toBe("");
+});
+
+it("has files that call each other directly: a getter between them would run at each call", () => {
+  const parts = join(project, "node_modules/quorate/dist/cjs");
+  for (const file of readdirSync(parts)) {
+    expect(readFileSync(join(parts, file), "utf8")).not.toMatch(/\bimport_chunk_\w+\.\w/);
+  }
+});
+
+it.each([
+  ["quorate", "Node.open({ nmae: 1 })", "the configuration is invalid: unknown option nmae"],
+  ["quorate/client", "connect({ endpoints: 1 })", "the configuration is invalid: endpoints must be"],
+])(
+  "ends a program with the message of the error, not with a line of minified code: %s",
+  async (name, call, message) => {
+    const dir = folder(name.replace("/", "-"));
+    writeFileSync(join(dir, "program.mjs"), `import * as quorate from "${name}";\nawait quorate.${call};`);
+    const { stderr } = await run(dir, "node", "program.mjs").catch((error) => error);
+    expect(stderr).toMatch(new RegExp(`^\\s*\\w+( \\[StoreError\\])?: quorate: ${message}`));
+  },
+);
+
+it("shows classes and private methods in stack traces by their names", async () => {
+  const dir = folder("names");
+  const late = `import { connect } from "quorate";
+    const client = await connect({ endpoints: "127.0.0.1:1" });
+    await client.close();
+    try { await client.put("a", "1"); } catch (error) { console.log(error.constructor.name, error.stack); }`;
+  writeFileSync(join(dir, "program.mjs"), late);
+  const shown = await run(dir, "node", "program.mjs");
+  expect(shown).toMatch(/^StoreError StoreError: /);
+  expect(shown).toContain(" Client.");
+  expect(shown).not.toMatch(/\b_\w/);
+  expect(bundledCode()).not.toMatch(/\bthis\.#\w\(/);
+});
+
+// Beside each other, because most of each is waiting for the registry; so each may take as long as all.
+const PATIENT = { timeout: 600_000 };
+it.concurrent.for([
+  ["Node.js 20, which built it", async () => process.execPath],
+  ["Node.js 20.19", () => nodeOf("20.19.5")],
+  ["Node.js 22", () => nodeOf("22.24.0")],
+  ["Node.js 24", () => nodeOf("24.24.0")],
+  ["Node.js 26", () => nodeOf("26.15.1")],
+  ["Bun", findBun],
+  ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno"), "run", "-A"],
+] as const)(
+  "%s runs a member, a client, a lock, a watch and the command",
+  PATIENT,
+  async ([name, find, ...words], { skip }) => {
+    const runtime = await find();
+    if (runtime === undefined) return skip(`needs ${name} from npm's registry`);
+    const main = join(project, "node_modules/quorate/dist/cli/main.js");
+    const printed = await run(folder(name), runtime, ...words, program, ...words, main);
+    expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
+  },
+);
+
+const TOOLS = [
+  ...["rollup@5.0.4", "@rollup/plugin-commonjs@29.1.2", "@rollup/plugin-json@6.2.0"],
+  ...["@rollup/plugin-node-resolve@16.1.0", "webpack@5.114.1", "@vercel/ncc@0.45.0", "@vercel/nft@1.11.23"],
+];
+
+it.concurrent.for([
+  ["esbuild", async () => ROOT, "level"],
+  ["rolldown", async () => ROOT, "level"],
+  ["rollup", () => installed(...TOOLS), "level"],
+  ["webpack", () => installed(...TOOLS), "level"],
+  ["ncc", () => installed(...TOOLS)],
+  ["nft", () => installed(...TOOLS)],
+] as const)(
+  "what %s makes of a program runs elsewhere",
+  PATIENT,
+  async ([tool, find, ...beside], { skip, onTestFinished }) => {
+    const tools = await find();
+    if (tools === undefined) return skip(`needs ${tool} from npm's registry`);
+    const dir = temporaryDir(onTestFinished);
+    await run(ROOT, "node", "test/e2e/package/bundle.mjs", tool, program, dir, tools);
+    for (const name of beside) {
+      mkdirSync(join(dir, "node_modules"));
+      symlinkSync(join(project, "node_modules", name), join(dir, "node_modules", name));
+    }
+    expect(await run(dir, "node", "index.js")).toBe("watched built\ndata built\nrestored built\n");
+  },
+);

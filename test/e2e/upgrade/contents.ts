@@ -1,0 +1,31 @@
+/** What a store of an earlier release holds, and must still hold in each later one. */
+import { toHex } from "../../../src/base/bytes.ts";
+import type { Client } from "../../../src/index.ts";
+import { PASSWORD } from "../../support/users.ts";
+
+export const ROOT = { username: "root", password: PASSWORD };
+
+/** The answers to these questions, as JSON without what changes at each start. */
+export async function contentsOf(client: Client, revisions: readonly number[]): Promise<unknown> {
+  const all = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
+  const ask = client.request.bind(client);
+  const { users } = (await ask({ kind: "userList" })).result;
+  const { roles } = (await ask({ kind: "roleList" })).result;
+  const answers = {
+    now: await ask({ kind: "range", ...all }),
+    before: await Promise.all(revisions.map((revision) => ask({ kind: "range", ...all, revision }))),
+    hash: (await ask({ kind: "hashKv" })).result.hash,
+    leases: (await client.lease.details()).leases.map(({ id, grantedTtl, keys }) => ({ id, grantedTtl, keys })),
+    users: await Promise.all(users.map((name) => ask({ kind: "userGet", name }))),
+    roles: await Promise.all(roles.map((name) => ask({ kind: "roleGet", name }))),
+    alarms: (await ask({ kind: "alarm", action: "get" })).result,
+  };
+  return JSON.parse(
+    JSON.stringify(answers, (name, value: unknown) => {
+      if (name === "header") return undefined;
+      if (typeof value === "bigint") return String(value);
+      if (!(value instanceof Uint8Array)) return value;
+      return value.length > 1_000 ? `${value.length} bytes` : toHex(value);
+    }),
+  );
+}

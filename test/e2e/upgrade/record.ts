@@ -1,0 +1,83 @@
+/**
+ * Makes the recordings of a release: `npx tsx test/e2e/upgrade/record.ts 0.1.0`. They lie in the repository as that release wrote them, and are
+ * never made again.
+ *
+ * The data directory is that of a member which was killed. Its first life left a state on the disk, and its second one a log with every kind
+ * of entry.
+ */
+import { execFileSync, fork } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
+import { type Client, compare, connect, Node, op, saveSnapshot } from "../../../src/index.ts";
+import { enableUsers } from "../../support/users.ts";
+import { contentsOf, ROOT } from "./contents.ts";
+
+const [release, dir] = process.argv.slice(2);
+if (release === undefined) throw new Error("usage: npx tsx test/e2e/upgrade/record.ts RELEASE");
+if (dir === undefined) await record(release);
+else await live(dir);
+
+async function record(name: string): Promise<void> {
+  const made = mkdtempSync(join(tmpdir(), "quorate-record-"));
+  try {
+    const child = fork(fileURLToPath(import.meta.url), [name, made], { execArgv: process.execArgv });
+    await new Promise((resolve) => child.once("exit", resolve));
+    if (child.signalCode !== "SIGKILL") throw new Error(`the member ended with ${child.exitCode}`);
+    const file = fileURLToPath(new URL(`${name}.tgz`, import.meta.url));
+    execFileSync("tar", ["-czf", file, "-C", made, "."]);
+  } finally {
+    rmSync(made, { recursive: true, force: true });
+  }
+}
+
+async function live(made: string): Promise<never> {
+  const options = { dir: join(made, "data"), listenClientUrl: "ws://127.0.0.1:0", listenPeerUrl: "ws://127.0.0.1:0" };
+  {
+    await using node = await Node.open(options);
+    await using client = await connect({ endpoints: node.clientUrl });
+    await writeAll(client, "first/");
+  }
+  const node = await Node.open(options);
+  const client = await connect({ endpoints: node.clientUrl });
+  await writeAll(client, "second/");
+  await enableUsers(client, { reader: "first/" });
+  const root = await connect({ endpoints: node.clientUrl, ...ROOT });
+  await saveSnapshot(root, join(made, "backup.snap"));
+  const { revision } = (await root.get("first/a")).header;
+  const revisions = [revision - 1, revision];
+  const contents = await contentsOf(root, revisions);
+  writeFileSync(join(made, "contents.json"), JSON.stringify({ revisions, contents }, undefined, 1));
+  process.kill(process.pid, "SIGKILL");
+  return await new Promise(() => {});
+}
+
+/** Every kind of write but those for users. */
+async function writeAll(client: Client, prefix: string): Promise<void> {
+  const key = (name: string): string => prefix + name;
+  const lease = await client.lease.grant(1_000_000_000, { id: leaseId(BigInt(prefix.length)) });
+  await client.put(key("a"), "1");
+  await client.put(key("a"), "2");
+  await client.put(key("long"), new Uint8Array(100_000).fill(7));
+  await client.put(key("leased"), "3", { lease: lease.id });
+  await client.put(key("gone"), "4");
+  await client.delete(key("gone"));
+  await client
+    .txn()
+    .if(compare.value(key("a"), "=", "2"))
+    .then(op.put(key("b"), "5"), op.delete(key("none")))
+    .commit();
+  const short = await client.lease.grant(1_000_000);
+  await client.put(key("revoked"), "6", { lease: short.id });
+  await client.lease.revoke(short.id);
+  const added = await client.members.add(["ws://127.0.0.1:9"], { isLearner: true });
+  await client.request({ kind: "memberUpdate", id: added.member.id, peerUrls: ["ws://127.0.0.1:10"] });
+  await client.members.remove(added.member.id);
+  await client.request({ kind: "alarm", action: "activate", alarm: "nospace" });
+  await client.request({ kind: "alarm", action: "deactivate", alarm: "nospace" });
+  const { header } = await client.put(key("bytes"), encodeUtf8("7"));
+  await client.request({ kind: "compact", revision: header.revision - 8 });
+}

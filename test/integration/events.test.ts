@@ -1,0 +1,100 @@
+/** What clients tell their program: a log, and events for everybody in the process. */
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { trace } from "@opentelemetry/api";
+import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { StoreError } from "../../src/base/errors.ts";
+import type { ClientEvent } from "../../src/client/events.ts";
+import { connect } from "../../src/node/connect.ts";
+import { Node } from "../../src/node/node.ts";
+import { temporaryDir } from "../support/directory.ts";
+import { failure } from "../support/lock-member.ts";
+import { openNode } from "../support/node.ts";
+
+test("a client logs lost and new connections, and not its quick calls", async () => {
+  const lines: string[] = [];
+  const line = (_: object, message: string): void => void lines.push(message);
+  const log = { debug: line, info: line, warn: line, error: line };
+  const events: string[] = [];
+  const listen = (event: unknown): void => void events.push((event as ClientEvent).kind);
+  const dir = temporaryDir();
+  let node = await openNode({ dir, listenClientUrl: "ws://127.0.0.1:0" });
+  const listenClientUrl = node.clientUrl!;
+  await using client = await connect({ endpoints: listenClientUrl, log });
+  await client.put("a", "1");
+  await node.close();
+  node = await openNode({ dir, listenClientUrl });
+  subscribe("quorate:client", listen);
+  onTestFinished(() => void unsubscribe("quorate:client", listen));
+  await client.get("a");
+  expect(lines.slice(0, 2)).toEqual(["quorate: connected to a member", "quorate: the cluster has a leader"]);
+  expect(lines).toContain("quorate: a connection to a member was lost");
+  expect(lines.filter((each) => each === "quorate: connected to a member")).toHaveLength(2);
+  expect(events).toContain("connected");
+  expect(events.at(-1)).toBe("call");
+});
+
+test("a log that throws fails no call, and loses no connection", async () => {
+  const line = (): never => {
+    throw new Error("the pipe is broken");
+  };
+  const log = { debug: line, info: line, warn: line, error: line };
+  const dir = temporaryDir();
+  let node = await openNode({ dir, listenClientUrl: "ws://127.0.0.1:0" });
+  const listenClientUrl = node.clientUrl!;
+  await using client = await connect({ endpoints: listenClientUrl, log });
+  expect((await client.put("a", "1")).revision).toBe(2);
+  await node.close();
+  node = await openNode({ dir, listenClientUrl });
+  expect(await client.getText("a")).toBe("1");
+});
+
+test("a program that waits for a store that does not run is told so, once", async () => {
+  const warned = vi.spyOn(process, "emitWarning").mockReturnValue();
+  const now = vi.spyOn(performance, "now");
+  onTestFinished(() => void vi.restoreAllMocks());
+  vi.resetModules();
+  const { diagnosticsAndWarning } = await import("../../src/platform/node/diagnostics.ts");
+  const after = (seconds: number, kind: "call" | "connected"): void => {
+    now.mockReturnValue(seconds * 1_000);
+    diagnosticsAndWarning.tell({ kind, ...(kind === "call" ? { error: new StoreError("UNAVAILABLE") } : {}) });
+  };
+  after(1, "call");
+  after(5, "call"); // an ordinary call has ended with an error by now
+  after(6, "connected");
+  after(8, "call");
+  after(13, "call");
+  expect(warned).not.toHaveBeenCalled();
+  after(14, "call");
+  after(30, "call");
+  expect(warned.mock.calls).toEqual([[expect.stringContaining("go on waiting")]]);
+});
+
+test("the code in docs/guide/embedding.md makes spans of calls, below the span of their caller", async () => {
+  const code = /^```ts\n(import \{ subscribe \}[\s\S]*?)^```$/m.exec(
+    readFileSync("docs/guide/embedding.md", "utf8"),
+  )?.[1];
+  mkdirSync(".sim", { recursive: true });
+  const file = resolve(".sim", `spans-${process.pid}.ts`);
+  onTestFinished(() => rmSync(file));
+  writeFileSync(file, code!);
+  const exporter = new InMemorySpanExporter();
+  const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
+  provider.register();
+  onTestFinished(() => provider.shutdown());
+  await import(file);
+  await using node = await Node.open({});
+  const client = node.client();
+  await trace.getTracer("test").startActiveSpan("request", async (span) => {
+    await client.put("a", "1");
+    await failure(client.put("", "1"));
+    span.end();
+  });
+  const spans = exporter.getFinishedSpans();
+  const parent = spans.find(({ name }) => name === "request")!.spanContext().spanId;
+  const puts = spans.filter(({ name }) => name === "put");
+  expect(puts.map(({ status }) => status.message)).toEqual([undefined, expect.stringContaining("key is not provided")]);
+  for (const put of puts) expect(put.parentSpanContext?.spanId).toBe(parent);
+});

@@ -1,0 +1,51 @@
+/** `quorate ui`: the page of members that want certificates, which the browser does not have. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:net";
+import { expect, onTestFinished, test } from "vitest";
+import { EtcdPage } from "../../src/cli/ui/etcd-adapter.ts";
+import { connect } from "../../src/index.ts";
+import { NOBODY } from "../../src/protocol/identity.ts";
+import { CertificateFolder } from "../support/certificates.ts";
+import { MAIN } from "../support/cli.ts";
+import { listen } from "../support/listen.ts";
+import { openNode } from "../support/node.ts";
+
+test("quorate ui serves the page, and speaks to the members with its certificates", async () => {
+  const certs = await CertificateFolder.make();
+  onTestFinished(() => certs.remove());
+  const node = await openNode({ listenClientUrl: "wss://127.0.0.1:0", tls: certs.member });
+  const { trustedCaFile, certFile, keyFile } = certs.client;
+  const tls = ["--cacert", trustedCaFile, "--cert", certFile, "--key", keyFile];
+  const command = spawn(process.execPath, [MAIN, "ui", "--port", "0", "--endpoints", node.clientUrl!, ...tls]);
+  const ended = once(command, "exit");
+  onTestFinished(() => void command.kill("SIGKILL"));
+  const [line] = (await once(command.stdout, "data")) as [Buffer];
+  const url = line.toString().trim();
+
+  const page = await fetch(url);
+  expect(await page.text()).toContain("<title>quorate</title>");
+  expect((await fetch(url, { headers: { origin: "http://stranger.example" } })).status).toBe(403);
+  await using client = await connect({ endpoints: `${url.replace("http", "ws")}socket` });
+  await client.put("through", "the page");
+  expect((await node.client().get("through")).kvs[0]!.text()).toBe("the page");
+  await expect(client.compact(1)).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  command.kill("SIGINT");
+  await ended;
+});
+
+test("for a real etcd, the page waits only once for a member that does not answer", async () => {
+  let asked = 0;
+  const silent = createServer(() => void asked++);
+  const port = await listen(silent);
+  // A member speaks etcd's protocol too.
+  const node = await openNode();
+  const endpoints = [`http://127.0.0.1:${port}`, node.clientUrl!.replace("ws", "http")];
+  const page = await EtcdPage.open({ endpoints, tls: undefined, dialTimeoutMs: 2_000 });
+  onTestFinished(() => page.close());
+  for (let i = 0; i < 2; i++)
+    await new Promise((resolve, reject) =>
+      page.answer({ kind: "memberList" }, { timeoutMs: 5_000 }, NOBODY, { resolve, reject }),
+    );
+  expect(asked).toBe(1);
+});

@@ -1,0 +1,230 @@
+/** The small cases, by name. `npm test` runs those with a number of worlds, and `npm run test:model` any of them. */
+import type { Budget as ClientsBudget } from "./client-sessions.ts";
+import type { Options as FirstStartOptions } from "./first-start.ts";
+import type { Budget as LeasesBudget } from "./leases.ts";
+import type { Options as LockOptions } from "./lock-queue.ts";
+import { open } from "./open.ts";
+import { RAFT_CASES } from "./raft-cases.ts";
+import type { Model } from "./search.ts";
+
+export interface Case {
+  /** The part that makes the promises, then what may happen: "client-sessions/forget". */
+  readonly name: string;
+  /** The events and how often each may happen, in words. */
+  readonly what: string;
+  /** Begins anew with each call. */
+  readonly model: () => Model | Promise<Model>;
+  /** How many different worlds the complete case has. A test fails if there are fewer. Undefined: the case is too large to be completed. */
+  readonly worlds: number | undefined;
+  /** Takes minutes, so only `npm run test:all` runs it. */
+  readonly long?: boolean;
+}
+
+const clientSessions = (budget: ClientsBudget) => async (): Promise<Model> => {
+  const { ClientSessionsModel } = await open<typeof import("./client-sessions.ts")>("client-sessions.ts");
+  return new ClientSessionsModel(budget);
+};
+
+const leases = (budget: LeasesBudget) => async (): Promise<Model> => {
+  const { LeasesModel } = await open<typeof import("./leases.ts")>("leases.ts");
+  return new LeasesModel(budget);
+};
+
+const lockQueue = (options: LockOptions) => async (): Promise<Model> => {
+  const { LockQueueModel } = await open<typeof import("./lock-queue.ts")>("lock-queue.ts");
+  return new LockQueueModel(options);
+};
+
+const firstStart = (options: FirstStartOptions) => async (): Promise<Model> => {
+  const { FirstStartModel } = await open<typeof import("./first-start.ts")>("first-start.ts");
+  return new FirstStartModel(options).begin();
+};
+
+export const CASES: readonly Case[] = [
+  ...RAFT_CASES,
+  {
+    name: "client-sessions/repeat",
+    what: "two writes, a lost connection, and a call that is given up",
+    model: clientSessions({ leader: 2, writes: 2, cut: 1, giveUp: 1 }),
+    worlds: 4_485,
+  },
+  {
+    name: "client-sessions/forget",
+    what: "a write, a lost connection, a time-out, and the cluster forgets the client",
+    model: clientSessions({ leader: 1, writes: 1, cut: 1, late: 1, forget: 1 }),
+    worlds: 3_562,
+  },
+  {
+    name: "client-sessions/elect",
+    what: "a write, a new leader, and the cluster forgets the client",
+    model: clientSessions({ leader: 2, writes: 1, elect: 1, forget: 1 }),
+    worlds: 3_790,
+  },
+  {
+    name: "client-sessions/restart",
+    what: "a write, a lost connection, and a member that saves its state twice and starts again",
+    model: clientSessions({ leader: 1, writes: 1, cut: 1, flush: 2, restart: 1 }),
+    worlds: 3_061,
+  },
+  {
+    name: "client-sessions/snapshot",
+    what: "a write, a member that gets the leader's state, and the cluster forgets the client",
+    model: clientSessions({ leader: 2, writes: 1, snapshot: 1, forget: 1 }),
+    worlds: 284,
+  },
+  {
+    name: "client-sessions/all",
+    what: "two writes, a lost connection, a time-out, a new leader, and the cluster forgets the client",
+    model: clientSessions({ leader: 2, writes: 2, cut: 1, late: 1, elect: 1, forget: 1 }),
+    worlds: undefined,
+  },
+  {
+    name: "client-sessions/two-writes",
+    what: "two writes, a lost connection, and a new leader",
+    model: clientSessions({ leader: 2, writes: 2, cut: 1, elect: 1 }),
+    worlds: 182_383,
+    long: true,
+  },
+  {
+    name: "leases/renew",
+    what: "a lease of 3 s, two renewals, and a second in which nothing happens",
+    model: leases({ seconds: 6, renew: 2, late: 1 }),
+    worlds: 3_520,
+  },
+  {
+    name: "leases/elect",
+    what: "a lease of 3 s, a renewal, a new leader, and a second in which nothing happens",
+    model: leases({ seconds: 4, renew: 1, elect: 1, late: 1 }),
+    worlds: 24_171,
+  },
+  {
+    name: "leases/restart",
+    what: "a lease of 3 s, a new leader that has just started again, and a second in which nothing happens",
+    model: leases({ seconds: 5, elect: 1, restart: 1, late: 1 }),
+    worlds: 3_563,
+  },
+  {
+    name: "leases/slow-clock",
+    what: "a lease of 3 s, a renewal, a new leader, and clocks that miss a second",
+    model: leases({ seconds: 6, renew: 1, elect: 1, slow: 1 }),
+    worlds: 13_848,
+    long: true,
+  },
+  {
+    name: "leases/two-renewals",
+    what: "a lease of 3 s, two renewals, a new leader, and a second in which nothing happens",
+    model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }),
+    worlds: 239_641,
+    long: true,
+  },
+  {
+    name: "leases/all",
+    what: "a lease of 3 s, two renewals, two new leaders, and clocks that miss seconds",
+    model: leases({ seconds: 7, renew: 2, elect: 2, restart: 1, late: 2, slow: 1 }),
+    worlds: undefined,
+  },
+  {
+    name: "lock-queue/give-up",
+    what: "two programs want a lock. One gives up, one ends, a write gets no answer, and the history is compacted",
+    model: lockQueue({ kind: "mutex", leases: [1, 2], budget: { lock: 2, giveUp: 1, lose: 1, kill: 1, compact: 1 } }),
+    worlds: 4_314,
+  },
+  {
+    name: "lock-queue/cut-off",
+    what: "two programs want a lock. One gives up, one is cut off until its session is over, and an answer is late",
+    model: lockQueue({ kind: "mutex", leases: [1, 2], budget: { lock: 2, giveUp: 1, oversleep: 1, delay: 1 } }),
+    worlds: 3_824,
+  },
+  {
+    name: "lock-queue/shared-lease",
+    what: "two programs with the same lease want a lock. Both give up, and a write gets no answer",
+    model: lockQueue({ kind: "mutex", leases: [1, 1], budget: { lock: 2, giveUp: 2, lose: 1 } }),
+    worlds: 1_699,
+  },
+  {
+    name: "lock-queue/try",
+    what: "a program waits for a lock that is taken, and gives up. Another one with the same lease tries to take it",
+    model: lockQueue({ kind: "mutex", leases: [1, 1], isTaken: true, budget: { lock: 1, tryLock: 1, giveUp: 1 } }),
+    worlds: 2_200,
+  },
+  {
+    name: "lock-queue/two-members",
+    what: "a caller asks two members for a lock that is taken. It gives one call up, and a write gets no answer",
+    model: lockQueue({ kind: "service", leases: [1, 1], isTaken: true, budget: { lock: 2, giveUp: 1, lose: 1 } }),
+    worlds: 12_153,
+  },
+  {
+    name: "lock-queue/three",
+    what: "three programs want a lock, two of them with the same lease. One gives up, and a write gets no answer",
+    model: lockQueue({ kind: "mutex", leases: [1, 1, 2], budget: { lock: 3, giveUp: 1, lose: 1 } }),
+    worlds: 36_428,
+    long: true,
+  },
+  {
+    name: "lock-queue/all",
+    what: "two programs want a lock, and everything happens once",
+    model: lockQueue({
+      ...{ kind: "mutex", leases: [1, 2] },
+      budget: { lock: 2, giveUp: 1, lose: 1, delay: 1, pass: 1, oversleep: 1, kill: 1, compact: 1 },
+    }),
+    worlds: 169_800,
+    long: true,
+  },
+  {
+    name: "first-start/lose",
+    what: "three members begin a cluster, one loses its data, and a write is committed",
+    model: firstStart({ founders: 3, budget: { lose: 1, write: 1 } }),
+    worlds: 1_596,
+  },
+  {
+    name: "first-start/grow",
+    what: "a cluster grows from one member to two, one is killed, one loses its data, and a write is committed",
+    model: firstStart({ founders: 1, joins: true, budget: { add: 1, kill: 1, lose: 1, write: 1 } }),
+    worlds: 519,
+  },
+  {
+    name: "first-start/replace",
+    what: "in a cluster of four, a member loses its data, one is removed, and one is added",
+    model: firstStart({ founders: 3, joins: true, isGrown: "whole", budget: { lose: 1, remove: 1, add: 1 } }),
+    worlds: 1_359,
+  },
+  {
+    name: "first-start/no-wait",
+    what: "two begin a cluster, and another one joins. Members that never had data do not wait, and one loses its data",
+    model: firstStart({
+      ...{ founders: 2, joins: true, skipsWait: true },
+      budget: { add: 1, kill: 1, lose: 1, write: 1 },
+    }),
+    worlds: 12_373,
+  },
+  {
+    name: "first-start/alone",
+    what: "the three founders of a cluster of four have lost their data, and start again",
+    model: firstStart({ founders: 3, joins: true, isGrown: "alone", budget: {} }),
+    worlds: 4_112,
+  },
+  {
+    name: "first-start/cut",
+    what: "three members begin a cluster. One is killed, one loses its data, a connection is cut, and a write is committed",
+    model: firstStart({ founders: 3, budget: { kill: 1, lose: 1, cut: 1, write: 1 } }),
+    worlds: 26_651,
+    long: true,
+  },
+  {
+    name: "first-start/all",
+    what: "in a cluster of four, one is killed, one loses its data, one is removed, one is added, and a write is committed",
+    model: firstStart({
+      ...{ founders: 3, joins: true, isGrown: "whole" },
+      budget: { kill: 1, lose: 1, write: 1, remove: 1, add: 1 },
+    }),
+    worlds: 110_198,
+    long: true,
+  },
+];
+
+export function caseOf(name: string): Case {
+  const found = CASES.find((one) => one.name === name);
+  if (found === undefined)
+    throw new Error(`no small case "${name}". There are: ${CASES.map((one) => one.name).join(", ")}`);
+  return found;
+}

@@ -1,0 +1,695 @@
+/**
+ * Does a lease live for its whole time after each renewal, and does it end when nobody renews it? Two members keep leases with the real
+ * keeper, over the real machine. The model has the log, the leader, the time, and the holder of one lease.
+ */
+import { AsyncLocalStorage } from "node:async_hooks";
+import { StoreError } from "../../src/base/errors.ts";
+import { type LeaseId, type LogIndex, leaseId, logIndex, memberId, type Term, term } from "../../src/base/ids.ts";
+import { type Clock, steady, type Timer } from "../../src/platform/clock.ts";
+import { THE_MEMBER } from "../../src/protocol/identity.ts";
+import type { LeaseKeepAliveResult } from "../../src/protocol/responses.ts";
+import type { Entry as RaftEntry } from "../../src/raft/entry.ts";
+import type { SoftState } from "../../src/raft/ready.ts";
+import { Revokes } from "../../src/replica/pending-revokes.ts";
+import { Proposals } from "../../src/replica/proposals.ts";
+import { Reads } from "../../src/replica/reads.ts";
+import { LeaseKeeper } from "../../src/server/background/lease-expiry.ts";
+import type { Command, Envelope } from "../../src/state-machine/command.ts";
+import { decodeEntry, encodeEnvelope, sealEnvelope } from "../../src/state-machine/entry-codec.ts";
+import type { Applied, Machine } from "../../src/state-machine/state-machine.ts";
+import { envelopeOf, MemoryState, openMachine, put } from "../support/state.ts";
+import { type Entry, Logs } from "./log.ts";
+import { type Live, Part, print, whenKnown } from "./parts.ts";
+import type { Model, World } from "./search.ts";
+
+/** Time passes in steps of a second. */
+const STEP_MS = 1_000;
+/** The clocks of members begin here, so that no other number looks like a time. */
+const EPOCH = 1_000_000_000;
+const TTL = 3;
+const LEASE = leaseId(7n);
+const FIRST: readonly Uint8Array[] = [
+  new Uint8Array(),
+  encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl: TTL })),
+  encodeEnvelope(envelopeOf(put("key", "", { lease: LEASE }))),
+];
+
+// -- a member ----------------------------------------------------------------------------------------------------------
+
+/** Where a member is when something happens to it. */
+interface Moment {
+  /** Since the input before. */
+  readonly seconds: number;
+  /** The index of its next entry, if it leads. */
+  readonly next: number;
+}
+
+type Input =
+  /** Its timers run. */
+  | { readonly kind: "turn" }
+  | { readonly kind: "soft"; readonly soft: SoftState }
+  | { readonly kind: "apply"; readonly entry: Entry; readonly isNewTerm: boolean }
+  /** The holder asks it to renew the lease. */
+  | { readonly kind: "renew"; readonly number: number }
+  /** A majority answers all its reads so far. The answers arrive now or later. */
+  | { readonly kind: "answer"; readonly index: number; readonly committed: readonly Entry[] | undefined }
+  | { readonly kind: "hear"; readonly committed: readonly Entry[] }
+  | { readonly kind: "restart" };
+
+interface Output {
+  /** What it adds to its log. */
+  readonly proposed: readonly Uint8Array[];
+  /** Renewals that are over, and whether the lease has its whole time again. */
+  readonly renewals: readonly { readonly number: number; readonly isDone: boolean }[];
+  readonly view: View;
+}
+
+interface View {
+  readonly applied: number;
+  readonly lives: boolean;
+  readonly hasKey: boolean;
+  /** A renewal is under way. */
+  readonly isAwaited: boolean;
+  /** A majority has not answered all its reads. */
+  readonly asks: boolean;
+  /** Answers to its reads are on their way. */
+  readonly hears: boolean;
+}
+
+/** Timers run only when the model says so, and so late as it wants. */
+class TurnClock implements Clock {
+  time = EPOCH;
+  #timers: { readonly at: number; readonly callback: () => void }[] = [];
+  #deferred: (() => void)[] = [];
+
+  now(): number {
+    return this.time;
+  }
+
+  wallNow(): number {
+    return this.time;
+  }
+
+  after(ms: number, callback: () => void): Timer {
+    const timer = { at: this.time + ms, callback };
+    if (ms < Infinity) this.#timers.push(timer);
+    return {
+      cancel: () => {
+        this.#timers = this.#timers.filter((each) => each !== timer);
+      },
+    };
+  }
+
+  every(ms: number, callback: () => void): Timer {
+    return steady(this, ms, callback);
+  }
+
+  defer(callback: () => void): void {
+    this.#deferred.push(callback);
+  }
+
+  turn(): void {
+    const due = this.#timers.filter(({ at }) => at <= this.time);
+    this.#timers = this.#timers.filter(({ at }) => at > this.time);
+    for (const { callback } of due) callback();
+  }
+
+  async rest(): Promise<void> {
+    do {
+      for (const callback of this.#deferred.splice(0)) callback();
+      await new Promise(setImmediate);
+    } while (this.#deferred.length > 0);
+  }
+
+  toString(): string {
+    return this.#timers.map(({ at }) => at).join();
+  }
+}
+
+/** Which renewal a read belongs to. The keeper's own reads have no name. */
+const RENEWAL = new AsyncLocalStorage<string>();
+
+/** A member without its Raft core. It proposes, reads and applies in the order in which `Replica` does. */
+class Member implements Live<Input & Moment, Output> {
+  readonly #id: number;
+  readonly #state = new MemoryState();
+  readonly #clock = new TurnClock();
+  #machine: Machine = openMachine(this.#state);
+  #soft: SoftState;
+  #proposals = new Proposals(1);
+  #reads = new Reads(1);
+  #revokes = new Revokes((index) => this.#committed[index]);
+  /** By index. */
+  #committed: RaftEntry[] = [];
+  #keeper!: LeaseKeeper;
+  /** The reads under way, and the functions that wait for them. */
+  #asked: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
+  readonly #askers = new Set<{ readonly name: string; readonly round: number }>();
+  /** How often it has asked. */
+  #rounds = 0;
+  /** The renewals under way, each with its number and the time of its arrival. */
+  readonly #holders = new Set<string>();
+  #crash: unknown;
+  #moment: Moment = { seconds: 0, next: 0 };
+  #proposed: Uint8Array[] = [];
+  #renewals: { number: number; isDone: boolean }[] = [];
+
+  private constructor(id: number, leader: number) {
+    this.#id = id;
+    this.#soft = softOf(id, 1, leader);
+    this.#keep();
+  }
+
+  /** It has applied the first entries. */
+  static async open(id: number, leader: number): Promise<Member> {
+    const member = new Member(id, leader);
+    for (const [i, data] of FIRST.entries()) {
+      await member.take({ ...member.#moment, kind: "apply", entry: { term: 1, data }, isNewTerm: i === 0 });
+    }
+    return member;
+  }
+
+  async take(input: Input & Moment): Promise<Output> {
+    this.#proposed = [];
+    this.#renewals = [];
+    this.#moment = input;
+    this.#clock.time += STEP_MS * input.seconds;
+    switch (input.kind) {
+      case "turn":
+        this.#expire();
+        this.#clock.turn();
+        break;
+      case "soft":
+        this.#soft = input.soft;
+        this.#reads.leaderChanged();
+        this.#asked = [];
+        this.#keeper.led();
+        break;
+      case "apply":
+        this.#apply(input.entry, input.isNewTerm);
+        break;
+      case "renew":
+        void RENEWAL.run(`${input.number}`, () => this.#renew(input.number));
+        break;
+      case "answer":
+        for (const read of this.#asked) read.index ??= input.index;
+        if (input.committed !== undefined) this.#hear(input.committed);
+        break;
+      case "hear":
+        this.#hear(input.committed);
+        break;
+      case "restart":
+        this.#restart();
+    }
+    await this.#clock.rest();
+    this.#ask();
+    if (this.#crash !== undefined) throw this.#crash;
+    const { applied, lessor } = this.#machine;
+    return {
+      proposed: this.#proposed,
+      renewals: this.#renewals.sort((a, b) => a.number - b.number),
+      view: {
+        applied: applied.index,
+        lives: lessor.lookup(LEASE) !== undefined,
+        hasKey: this.#machine.metrics.keys > 0,
+        isAwaited: this.#holders.size > 0,
+        asks: this.#asked.some(({ index }) => index === undefined),
+        hears: this.#asked.some(({ index }) => index !== undefined),
+      },
+    };
+  }
+
+  state(): string {
+    const parts = [
+      this.#keeper,
+      this.#proposals,
+      this.#reads,
+      this.#revokes,
+      this.#soft,
+      this.#asked,
+      [...this.#askers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
+      this.#holders,
+    ];
+    const text = `${this.#clock} ${print(parts, WITHOUT)}`;
+    // Two states are the same if all their times are equally long ago.
+    const relative = text.replace(/\b1\d{9}\b/g, (time) => `${Number(time) - this.#clock.time} ms`);
+    return `${this.#machine.applied.index} ${this.#machine.stateHash} ${relative}`;
+  }
+
+  /** As the replica does every 100 ms. A read that is not answered by now is asked again. */
+  #expire(): void {
+    const now = this.#clock.time;
+    this.#reads.expire(now);
+    this.#asked = this.#asked.filter(({ at }) => at === now);
+  }
+
+  #keep(): void {
+    const member = this;
+    this.#keeper = new LeaseKeeper({
+      clock: this.#clock,
+      random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
+      electionTimeoutMs: 1_000,
+      // A timer that is a step late is not late.
+      heartbeatMs: STEP_MS / 3,
+      leaseCheckpointIntervalMs: STEP_MS,
+      replica: {
+        get soft() {
+          return member.#soft;
+        },
+        get machine() {
+          return member.#machine;
+        },
+        atBoundary: (callback) => callback(),
+        ask: () => Promise.reject(new Error("the holder asks the leader itself")),
+        propose: (command, _, { onlyIn } = {}) => this.#propose(command, onlyIn),
+        linearizable: (deadline, lease) => {
+          const name = `${RENEWAL.getStore()} ${lease} ${this.#soft.term} ${this.#machine.applied.term}`;
+          const asker = { name, round: this.#rounds };
+          this.#askers.add(asker);
+          const mayEnd = (one: LeaseId, index: LogIndex): boolean =>
+            this.#revokes.mayEnd(one, this.#machine.applied.index, index);
+          const overtakes = lease === undefined ? undefined : (index: LogIndex) => !mayEnd(lease, index);
+          // Its timers run again after a second or more, which is later than any deadline.
+          return this.#reads
+            .wait(deadline < Infinity ? 0 : deadline, overtakes)
+            .finally(() => this.#askers.delete(asker));
+        },
+      },
+    });
+    this.#keeper.start();
+  }
+
+  async #renew(number: number): Promise<void> {
+    const holder = `${number} ${this.#clock.time}`;
+    this.#holders.add(holder);
+    try {
+      const answer = await this.#keeper.serve({ kind: "leaseKeepAlive", id: LEASE }, Infinity);
+      const { ttl } = answer as LeaseKeepAliveResult;
+      this.#renewals.push({ number, isDone: ttl > 0 });
+    } catch (error) {
+      if (!StoreError.is(error)) this.#crash = error;
+      this.#renewals.push({ number, isDone: false });
+    } finally {
+      this.#holders.delete(holder);
+    }
+  }
+
+  #propose(command: Command, onlyIn: Term | undefined): Promise<Applied> {
+    return new Promise((resolve, reject) => {
+      const proposals = this.#proposals;
+      const { role, term: now } = this.#soft;
+      const index = logIndex(this.#moment.next + this.#proposed.length);
+      // The place in the log, so that equal logs have equal entries.
+      const ref = 1_000 * now + index;
+      const sealed = sealEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: THE_MEMBER });
+      const proposal = proposals.add(sealed, Infinity, { resolve, reject }, { onlyIn });
+      if (role !== "leader" || (onlyIn ?? now) !== now) {
+        proposals.outOfTerm(proposal);
+        return;
+      }
+      this.#proposed.push(sealed.data);
+      proposals.placed(proposals.handOver([proposal], undefined).ref, { index, term: now });
+    });
+  }
+
+  #ask(): void {
+    const ref = this.#reads.begin(this.#clock.time);
+    if (ref === undefined) return;
+    this.#rounds += 1;
+    this.#asked.push({ ref, at: this.#clock.time, index: undefined });
+  }
+
+  #hear(committed: readonly Entry[]): void {
+    const { index: applied } = this.#machine.applied;
+    for (const [i, entry] of committed.entries()) {
+      const index = logIndex(applied + 1 + i);
+      this.#committed[index] = { index, term: term(entry.term), kind: "normal", data: entry.data };
+    }
+    const answered = this.#asked.filter(({ index }) => index !== undefined);
+    this.#asked = this.#asked.filter(({ index }) => index === undefined);
+    for (const { ref, index } of answered) this.#reads.confirmed(ref, logIndex(index!), applied);
+  }
+
+  #apply({ term: inTerm, data }: Entry, isNewTerm: boolean): void {
+    const index = logIndex(this.#machine.applied.index + 1);
+    this.#machine.begin({ index, term: term(inTerm), data, wanted: this.#proposals.waits });
+    let applied: Applied | undefined;
+    while (applied === undefined) applied = this.#machine.step(1_000);
+    this.#proposals.applied(applied);
+    if (isNewTerm) {
+      this.#proposals.newTermApplied(term(inTerm));
+      this.#keeper.termApplied();
+    }
+    this.#reads.applied(index);
+  }
+
+  #restart(): void {
+    const stopped = new StoreError("STOPPED");
+    this.#keeper.stop();
+    this.#proposals.endAll("STOPPED", stopped);
+    this.#reads.endAll(stopped);
+    this.#machine.save();
+    this.#machine = openMachine(this.#state, this.#machine.applied.index);
+    this.#proposals = new Proposals(2);
+    this.#reads = new Reads(2);
+    this.#asked = [];
+    this.#keep();
+  }
+}
+
+/**
+ * Fields that do not tell what happens next: the keeper's options, what the state hash covers, counts, and the numbers of calls, which
+ * follow from their places in the log.
+ */
+const WITHOUT = ["_o_", "_records", "_inheritedAt", "askedAt", "renew", "_failed", "ref", "data", "nextRef", "_next"];
+
+const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
+  role: leader === member ? "leader" : "follower",
+  term: term(inTerm),
+  leader: memberId(leader),
+});
+
+// -- the cluster -------------------------------------------------------------------------------------------------------
+
+/** How often each event may happen. Whatever these events lead to happens too, in any order. */
+export interface Budget {
+  readonly seconds: number;
+  /** This many seconds pass while something is under way. In all others, whatever can happen happens before the second is over. */
+  readonly late?: number;
+  /** This many seconds are missed by the clock of a leader. */
+  readonly slow?: number;
+  /** The holder asks a leader to renew the lease. It may ask one that does not know yet that another member leads. */
+  readonly renew?: number;
+  /** A member becomes the leader of the next term. It has some of the entries that are not committed, and has applied some of the others. */
+  readonly elect?: number;
+  /** In this many elections, the new leader has just started again. */
+  readonly restart?: number;
+}
+
+const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart"] as const;
+type Kind = (typeof KINDS)[number];
+const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART] = [0, 1, 2, 3, 4, 5] as const;
+/** What happens without a budget. */
+const [TURN, COMMIT, APPLY, LEARN, ANSWER, HEAR, END] = [6, 7, 8, 9, 10, 11, 12] as const;
+const MEMBERS = [1, 2] as const;
+
+// Where things are in a world. Times are in seconds. `ENDED` is 0 while the lease lives. From `BEGUN` on, nobody has renewed the lease.
+const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6];
+/** Each member has a state, the time when its timers last ran, the seconds that its clock has missed, and its clock's last time. */
+const [STATE, TURNED, MISSED, CLOCK] = [0, 1, 2, 3];
+/** When each renewal arrived. */
+const RENEWALS = OF_MEMBERS + 4 * MEMBERS.length;
+
+export class LeasesModel implements Model {
+  readonly start: World;
+  readonly #budget: Budget;
+  readonly #logs = new Logs(MEMBERS.length, 1, FIRST);
+  readonly #members = MEMBERS.map((id) => new Part(() => Member.open(id, 1)));
+  readonly #views: View[][];
+
+  constructor(budget: Budget) {
+    this.#budget = budget;
+    const view = { applied: FIRST.length, lives: true, hasKey: true, isAwaited: false, asks: false, hears: false };
+    this.#views = MEMBERS.map(() => [view]);
+    const start = new Array<number>(RENEWALS + (budget.renew ?? 0)).fill(0);
+    start[LOG] = this.#logs.start;
+    start[PROMISED] = TTL;
+    this.start = start;
+  }
+
+  async check(most: number): Promise<void> {
+    for (const part of this.#members) await part.check(most);
+  }
+
+  events(world: World): readonly number[] {
+    const events: number[] = [];
+    const add = (kind: number, argument = 0): void => void events.push(kind + 16 * argument);
+    const log = world[LOG]!;
+    const logs = this.#logs;
+    const leaders = MEMBERS.filter((member) => this.#leads(world, member));
+    for (const member of MEMBERS) {
+      const { applied, isAwaited, asks, hears } = this.#view(world, member);
+      const isBehind = logs.isBehind(log, member);
+      // Nothing depends on what other followers do.
+      if (!leaders.includes(member) && !isAwaited) continue;
+      if (logs.toApply(log, member, applied) !== undefined) add(APPLY, member);
+      if (isBehind) add(LEARN, member);
+      if (asks && !isBehind && logs.commitOf(log, member) >= logs.first(log)) add(ANSWER, member);
+      if (hears) add(HEAR, member);
+    }
+    for (const leader of leaders) if (world[at(leader, TURNED)]! < world[NOW]!) add(TURN, leader);
+    if (logs.open(log) > 0) add(COMMIT);
+    const isQuiet = events.length === 0;
+    if (this.#has(world, "seconds")) {
+      if (isQuiet) add(SECOND);
+      else if (this.#has(world, "late")) add(LATE);
+      if (isQuiet && this.#has(world, "slow")) for (const leader of leaders) add(SLOW, leader);
+    } else if (isQuiet) add(END);
+    if (this.#has(world, "renew")) for (const leader of leaders) add(RENEW, leader);
+    if (this.#has(world, "elect"))
+      for (const member of MEMBERS) if (!logs.isBehind(log, member)) this.#elections(world, member, add);
+    return events;
+  }
+
+  after(world: World, event: number): number[] | undefined | Promise<number[] | undefined> {
+    return whenKnown(() => this.#after(world, event));
+  }
+
+  tell(world: World, event: number): string {
+    return `after ${world[NOW]} s ${this.#tell(world, event % 16, event >>> 4)}`;
+  }
+
+  #after(before: World, event: number): number[] | undefined {
+    const kind = event % 16;
+    const argument = event >>> 4;
+    const world = [...before];
+    if (kind < KINDS.length) world[USED]! += 1 << (4 * kind);
+    switch (kind) {
+      case LATE:
+      case SLOW:
+        world[USED]! += 1 << (4 * SECOND);
+        if (kind === SLOW) world[at(argument, MISSED)]! += 1;
+        world[NOW]! += 1;
+        break;
+      case SECOND:
+        world[NOW]! += 1;
+        break;
+      case RENEW:
+        this.#renew(world, argument);
+        break;
+      case RESTART:
+        world[USED]! += 1 << (4 * ELECT);
+        this.#elect(world, argument, true);
+        break;
+      case ELECT:
+        this.#elect(world, argument, false);
+        break;
+      case TURN:
+        this.#turn(world, argument);
+        break;
+      case COMMIT:
+        world[LOG] = this.#logs.commit(world[LOG]!);
+        break;
+      case APPLY:
+        this.#apply(world, argument);
+        break;
+      case LEARN:
+        this.#learn(world, argument);
+        break;
+      case ANSWER:
+        this.#answer(world, argument);
+        break;
+      case HEAR: {
+        const { name, committed } = this.#committed(world, argument);
+        this.#take(world, argument, `hear ${name}`, () => ({ kind: "hear", committed: committed() }));
+        break;
+      }
+      default:
+        this.#end(world);
+        return undefined;
+    }
+    if (!this.#has(world, "elect")) {
+      for (const member of MEMBERS) if (!this.#matters(world, member)) world.fill(0, at(member, 0), at(member, 4));
+    }
+    return world;
+  }
+
+  #tell(world: World, kind: number, argument: number): string {
+    switch (kind) {
+      case SECOND:
+        return "a second passes";
+      case LATE:
+        return "a second passes before that";
+      case SLOW:
+        return `a second passes, which the clock of member ${argument} misses`;
+      case RENEW:
+        return `the holder asks member ${argument} to renew the lease`;
+      case ELECT:
+      case RESTART: {
+        const { member, kept, count } = electionOf(argument);
+        const again = kind === RESTART ? ", has started again" : "";
+        return `member ${member} has applied ${count} entries${again}, and becomes the leader with ${kept} of the entries that are not committed`;
+      }
+      case TURN:
+        return `the timers of member ${argument} run`;
+      case COMMIT:
+        return "all entries are committed";
+      case APPLY: {
+        const { applied } = this.#view(world, argument);
+        const { data } = this.#logs.entry(this.#logs.toApply(world[LOG]!, argument, applied)!);
+        const [envelope] = data.length === 0 ? [] : (decodeEntry(data) as [Envelope]);
+        return `member ${argument} applies ${envelope?.command.kind ?? "the first entry of a leader"}`;
+      }
+      case LEARN:
+        return `member ${argument} learns that another member leads`;
+      case ANSWER:
+        return `a majority answers the read of member ${argument}`;
+      case HEAR:
+        return `the answers reach member ${argument}`;
+      default:
+        return "nothing is left to do";
+    }
+  }
+
+  #has(world: World, kind: Kind): boolean {
+    return this.#used(world, kind) < (this.#budget[kind] ?? 0);
+  }
+
+  #used(world: World, kind: Kind): number {
+    return (world[USED]! >> (4 * KINDS.indexOf(kind))) & 15;
+  }
+
+  #view(world: World, member: number): View {
+    return this.#views[member - 1]![world[at(member, STATE)]!]!;
+  }
+
+  /** The member leads, or believes so. */
+  #leads(world: World, member: number): boolean {
+    return this.#logs.known(world[LOG]!, member).leader === member;
+  }
+
+  #elections(world: World, member: number, add: (kind: number, argument: number) => void): void {
+    const open = this.#logs.open(world[LOG]!);
+    const leads = this.#leads(world, member);
+    const unapplied = leads ? 0 : this.#committed(world, member).count;
+    for (let kept = leads ? open : 0; kept <= open; kept++) {
+      for (let count = 0; count <= unapplied; count++) {
+        add(ELECT, member + 4 * kept + 64 * count);
+        if (this.#has(world, "restart")) add(RESTART, member + 4 * kept + 64 * count);
+      }
+    }
+  }
+
+  #elect(world: number[], argument: number, isRestarted: boolean): void {
+    const { member, kept, count } = electionOf(argument);
+    for (let i = 0; i < count; i++) this.#apply(world, member);
+    if (isRestarted) this.#take(world, member, "restart", () => ({ kind: "restart" }));
+    world[LOG] = this.#logs.elect(world[LOG]!, member, kept);
+    this.#learn(world, member);
+  }
+
+  #renew(world: number[], member: number): void {
+    const number = this.#used(world, "renew") - 1;
+    world[RENEWALS + number] = world[NOW]!;
+    world[BEGUN] = world[NOW]!;
+    this.#take(world, member, `renew ${number}`, () => ({ kind: "renew", number }));
+  }
+
+  #turn(world: number[], member: number): void {
+    world[at(member, TURNED)] = world[NOW]!;
+    this.#take(world, member, "turn", () => ({ kind: "turn" }));
+  }
+
+  #learn(world: number[], member: number): void {
+    world[LOG] = this.#logs.hear(world[LOG]!, member);
+    const { term: known, leader } = this.#logs.known(world[LOG]!, member);
+    // The timers of a new leader have run until now.
+    if (leader === member) this.#turn(world, member);
+    this.#take(world, member, `soft ${known} ${leader}`, () => ({ kind: "soft", soft: softOf(member, known, leader) }));
+  }
+
+  #answer(world: number[], member: number): void {
+    const index = this.#logs.commitOf(world[LOG]!, member);
+    const { name, committed } = this.#committed(world, member);
+    // If no other member can lead meanwhile, the answers arrive at once.
+    const isHeard = !this.#has(world, "elect");
+    this.#take(world, member, `answer ${index} ${isHeard ? name : ""}`, () => ({
+      ...{ kind: "answer", index },
+      committed: isHeard ? committed() : undefined,
+    }));
+  }
+
+  /** The committed entries that the member has not applied. */
+  #committed(world: World, member: number): { readonly name: string; readonly count: number; committed(): Entry[] } {
+    const numbers = this.#logs.committed(world[LOG]!, member, this.#view(world, member).applied);
+    return {
+      name: numbers.join(),
+      count: numbers.length,
+      committed: () => numbers.map((number) => this.#logs.entry(number)),
+    };
+  }
+
+  #apply(world: number[], member: number): void {
+    const log = world[LOG]!;
+    const { applied, lives: lived } = this.#view(world, member);
+    const number = this.#logs.toApply(log, member, applied)!;
+    const entry = this.#logs.entry(number);
+    const isNewTerm = entry.term > this.#logs.termAt(log, applied);
+    this.#take(world, member, `apply ${number} ${isNewTerm}`, () => ({ kind: "apply", entry, isNewTerm }));
+    const { lives, hasKey } = this.#view(world, member);
+    if (lives !== hasKey)
+      throw new Error(`lease-keys: the lease ${lives ? "lives" : "has ended"}, its key does not agree`);
+    if (lived && !lives && world[ENDED] === 0) world[ENDED] = world[NOW]! + 1;
+    if (isNewTerm) world[BEGUN] = world[NOW]!;
+    this.#judge(world);
+  }
+
+  #take(world: number[], member: number, name: string, input: () => Input): void {
+    // A follower does not look at the time.
+    const leads = this.#leads(world, member);
+    const clock = leads ? world[NOW]! - world[at(member, MISSED)]! : world[at(member, CLOCK)]!;
+    const moment = {
+      seconds: clock - world[at(member, CLOCK)]!,
+      next: leads ? this.#logs.next(world[LOG]!, member) : 0,
+    };
+    world[at(member, CLOCK)] = clock;
+    const part = this.#members[member - 1]!;
+    const named = `${name} ${moment.seconds} ${moment.next}`;
+    const { next, out } = part.step(world[at(member, STATE)]!, named, () => ({ ...input(), ...moment }));
+    world[at(member, STATE)] = next;
+    this.#views[member - 1]![next] = out.view;
+    for (const data of out.proposed) world[LOG] = this.#logs.append(world[LOG]!, member, data);
+    for (const { number, isDone } of out.renewals) {
+      if (isDone) world[PROMISED] = Math.max(world[PROMISED]!, world[RENEWALS + number]! + TTL);
+      world[RENEWALS + number] = 0;
+    }
+    this.#judge(world);
+  }
+
+  #judge(world: World): void {
+    const ended = world[ENDED]! - 1;
+    if (ended >= 0 && ended < world[PROMISED]!)
+      throw new Error(`lease-early: the lease has ended after ${ended} s, and was promised for ${world[PROMISED]} s`);
+  }
+
+  /** Whatever could happen has happened. */
+  #end(world: World): void {
+    const leader = this.#logs.leader(world[LOG]!);
+    const seconds = world[NOW]! - world[BEGUN]! - world[at(leader, MISSED)]!;
+    if (seconds > TTL && this.#view(world, leader).lives)
+      throw new Error(`lease-stays: the lease still lives, ${seconds} s after its last renewal`);
+  }
+
+  /** The member leads, or believes so, or has an answer for the holder. */
+  #matters(world: World, member: number): boolean {
+    return this.#leads(world, member) || this.#view(world, member).isAwaited;
+  }
+}
+
+const at = (member: number, what: number): number => OF_MEMBERS + 4 * (member - 1) + what;
+/** How many entries the member has, and has applied. */
+const electionOf = (argument: number): { readonly member: number; readonly kept: number; readonly count: number } => ({
+  member: argument % 4,
+  kept: (argument >>> 2) & 15,
+  count: argument >>> 6,
+});

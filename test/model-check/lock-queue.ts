@@ -1,0 +1,817 @@
+/**
+ * Does one program at a time have a lock, and does everybody else get it in the end? Programs wait for a lock, hold it, give up, get no
+ * answers, and end. They run the real code of a client's lock, or of the lock service of a member, and their requests go to a real state.
+ */
+import { onceAborted } from "../../src/base/abort.ts";
+import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
+import { StoreError } from "../../src/base/errors.ts";
+import { clusterId, leaseId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
+import { Leases } from "../../src/client/lease.ts";
+import { Namespace } from "../../src/client/namespace.ts";
+import { OpenSessions } from "../../src/client/open-sessions.ts";
+import { Watch } from "../../src/client/watch.ts";
+import { Mutex } from "../../src/concurrency/mutex.ts";
+import { Session } from "../../src/concurrency/session.ts";
+import type { Channel } from "../../src/protocol/channel.ts";
+import type { KeyValue } from "../../src/protocol/key-value.ts";
+import { ruleOf } from "../../src/protocol/request-table.ts";
+import type { Compare, RangeRequest, Request } from "../../src/protocol/requests.ts";
+import type { RangeResult, Response, Result, ResultOf } from "../../src/protocol/responses.ts";
+import type { WatchCreate, WatchResponse } from "../../src/protocol/watch.ts";
+import { Queues } from "../../src/server/services/locks.ts";
+import type { Command } from "../../src/state-machine/command.ts";
+import { VirtualClock } from "../../src/testing/virtual-clock.ts";
+import { envelopeOf, Member } from "../support/state.ts";
+import { type Live, Part, print, whenKnown } from "./parts.ts";
+import { type Model, Numbered, type World } from "./search.ts";
+
+/** Different requests have different names. */
+interface Asked {
+  readonly name: string;
+  readonly request: Request;
+}
+
+/** Different answers have different names. */
+interface Answer {
+  readonly name: string;
+  readonly answer: Response | StoreError;
+}
+
+const asked = (request: Request): Asked => ({ name: print(request), request });
+
+// -- the state of the cluster ------------------------------------------------------------------------------------------
+
+interface Key {
+  readonly lease: number;
+  readonly created: number;
+}
+
+/** What the promises need to know of the state. */
+interface Queue {
+  /** The oldest key first. */
+  readonly keys: readonly Key[];
+  /** Leases that live. */
+  readonly leases: readonly number[];
+  readonly deletions: readonly { readonly key: string; readonly revision: number }[];
+}
+
+interface FromStore {
+  readonly answer: Answer;
+  readonly queue: Queue;
+}
+
+class LiveStore implements Live<Request, FromStore> {
+  readonly #member = new Member();
+  #leases: readonly number[];
+  #kvs: readonly KeyValue[] = [];
+  #deletions: Queue["deletions"] = [];
+
+  constructor(leases: readonly number[], isTaken: boolean) {
+    this.#leases = [...new Set(leases)];
+    for (const id of this.#leases) this.#grant(id);
+    if (!isTaken) return;
+    this.#leases = [...this.#leases, OTHER];
+    this.#grant(OTHER);
+    this.take({ kind: "put", key: encodeUtf8(keyOf(OTHER)), value: encodeUtf8("other"), lease: leaseId(OTHER) });
+  }
+
+  #grant(id: number): void {
+    this.#member.apply({ kind: "leaseGrant", id: leaseId(id), ttl: TTL });
+  }
+
+  take(request: Request): FromStore {
+    let answer: Answer["answer"];
+    try {
+      const result = this.#ask(request);
+      answer = { header: headerOf(this.#member.machine.revision), result };
+    } catch (error) {
+      if (!StoreError.is(error)) throw error;
+      answer = error;
+    }
+    const before = this.#kvs;
+    this.#kvs = (this.#member.ask(ALL) as RangeResult).kvs;
+    const gone = before.filter(({ createRevision }) => !this.#kvs.some((kv) => kv.createRevision === createRevision));
+    const at = this.#member.machine.revision;
+    this.#deletions = [...this.#deletions, ...gone.map(({ key }) => ({ key: decodeUtf8(key), revision: at }))];
+    const name = answer instanceof StoreError ? answer.code : print(answer);
+    return { answer: { name, answer }, queue: this.queue };
+  }
+
+  get queue(): Queue {
+    const keys = this.#kvs.map(({ lease, createRevision }) => ({ lease: Number(lease), created: createRevision }));
+    return { keys, leases: this.#leases, deletions: this.#deletions };
+  }
+
+  #ask(request: Request): Result {
+    if (request.kind === "leaseTimeToLive") {
+      const ttl = this.#leases.includes(Number(request.id)) ? TTL : -1;
+      return { kind: "leaseTimeToLive", id: request.id, ttl, grantedTtl: Math.max(ttl, 0), keys: [] };
+    }
+    if (request.kind === "leaseRevoke") {
+      this.#member.apply({ kind: "leaseRevoke", id: request.id });
+      this.#leases = this.#leases.filter((id) => id !== Number(request.id));
+      return { kind: "leaseRevoke", revision: this.#member.machine.revision };
+    }
+    const result = this.#member.ask(request);
+    // The keys are decoded when somebody first looks at them.
+    return result.kind === "range" ? { ...result, kvs: result.kvs } : result;
+  }
+
+  state(): string {
+    return `${this.#member.machine.revision} ${print([this.#kvs, this.#leases, this.#deletions])}`;
+  }
+}
+
+/** Programs have the leases from 1 on. This is the lease of somebody who has the lock at first. */
+const OTHER = 9;
+const TTL = 1_000;
+const keyOf = (lease: number): string => `q/${lease}`;
+const ALL: RangeRequest = {
+  ...{ kind: "range", key: encodeUtf8("q/"), rangeEnd: encodeUtf8("q0") },
+  ...{ sortOrder: "ascend", sortTarget: "create" },
+};
+const headerOf = (at: number): Response["header"] => ({
+  ...{ clusterId: clusterId(1), memberId: memberId(1), revision: revision(at), raftTerm: term(1) },
+});
+
+// -- a program ---------------------------------------------------------------------------------------------------------
+
+type ToProgram =
+  | { readonly kind: "lock" | "tryLock" | "giveUp" | "unlock" | "pass" | "oversleep" }
+  | { readonly kind: "answer"; readonly at: number; readonly answer: Answer }
+  | { readonly kind: "tell"; readonly at: number; readonly response: Partial<WatchResponse> }
+  | { readonly kind: "applied"; readonly asked: Asked; readonly answer: Answer };
+
+/** What the search needs to know of a program. */
+interface View {
+  /** Requests without an answer. */
+  readonly calls: readonly { readonly id: number; readonly asked: Asked; readonly writes: boolean }[];
+  readonly sent: number;
+  readonly watches: readonly { readonly key: string; readonly from: number }[];
+  /** The token, from the moment when the program has the lock until it begins to unlock. Otherwise 0. */
+  readonly token: number;
+  /** What the program waits for. */
+  readonly waitsFor: "lock" | "unlock" | undefined;
+  /** Set if the program did not get the lock: whether its lease may have it all the same. */
+  readonly told: StoreError["outcome"] | undefined;
+  /** The session lives, as far as the program knows. */
+  readonly isAlive: boolean;
+  /** The program waits for a time limit too. */
+  readonly hasLimit: boolean;
+}
+
+const DEAD = -1;
+const DEAD_VIEW: View = {
+  ...{ calls: [], sent: 0, watches: [], token: 0, waitsFor: undefined, told: undefined, isAlive: false },
+  hasLimit: false,
+};
+
+interface Call {
+  readonly id: number;
+  readonly asked: Asked;
+  readonly writes: boolean;
+  readonly resolve: (answer: Response) => void;
+  readonly reject: (error: StoreError) => void;
+}
+
+interface Watching {
+  readonly key: Uint8Array;
+  readonly from: number;
+  readonly tell: (response: WatchResponse) => void;
+}
+
+/** The code that the program runs. */
+interface Lock {
+  /** Resolves with the token, if the program has the lock now. */
+  take(how: "lock" | "tryLock", signal: AbortSignal): Promise<number | undefined>;
+  unlock(): Promise<unknown>;
+  readonly isAlive: boolean;
+  /** A request without an answer was applied. */
+  applied?(request: Request, answer: Answer["answer"]): void;
+  /** Everything that decides what happens next while the program waits for nothing. */
+  state(): string;
+}
+
+/** Code pauses at most this long before it repeats a request. Such pauses are over at once. */
+const PAUSE_MS = 1_000;
+
+class LiveProgram implements Live<ToProgram, View> {
+  readonly #clock = new VirtualClock();
+  readonly #lease: number;
+  #lock!: Lock;
+  #calls: Call[] = [];
+  #watches: Watching[] = [];
+  #sent = 0;
+  #token = 0;
+  #waitsFor: View["waitsFor"];
+  #told: View["told"];
+  #abort = new AbortController();
+  /** Functions that wait for something have a state that nobody can look into. So remember how they came there. */
+  #way: string[] = [];
+
+  constructor(lease: number) {
+    this.#lease = lease;
+  }
+
+  async open(kind: Options["kind"], number: number): Promise<this> {
+    this.#lock = kind === "mutex" ? await this.#mutex(number) : this.#service();
+    return this;
+  }
+
+  async take(input: ToProgram): Promise<View> {
+    this.#take(input);
+    do await new Promise(setImmediate);
+    while ((this.#clock.nextTime() ?? Infinity) <= this.#clock.now() + PAUSE_MS && this.#clock.runNext());
+    const isIdle = this.#calls.length === 0 && this.#watches.length === 0 && this.#waitsFor === undefined;
+    this.#way = isIdle ? [] : [...this.#way, nameOf(input)];
+    if (isIdle) this.#sent = 0;
+    return this.view;
+  }
+
+  get view(): View {
+    return {
+      calls: this.#calls.map(({ id, asked, writes }) => ({ id, asked, writes })),
+      watches: this.#watches.map(({ key, from }) => ({ key: decodeUtf8(key), from })),
+      ...{ sent: this.#sent, token: this.#token, waitsFor: this.#waitsFor, told: this.#told },
+      isAlive: this.#lock.isAlive,
+      hasLimit: (this.#clock.nextTime() ?? Infinity) < this.#clock.now() + TTL * 500,
+    };
+  }
+
+  state(): string {
+    return `${this.#lock.isAlive} ${this.#token} ${this.#told} ${this.#lock.state()} ${this.#way.join(" ")}`;
+  }
+
+  #take(input: ToProgram): void {
+    switch (input.kind) {
+      case "lock":
+      case "tryLock":
+        this.#abort = new AbortController();
+        this.#wait("lock", this.#lock.take(input.kind, this.#abort.signal));
+        break;
+      case "giveUp":
+        this.#abort.abort();
+        break;
+      case "unlock":
+        this.#token = 0;
+        this.#wait("unlock", this.#lock.unlock());
+        break;
+      case "pass":
+        this.#clock.runNext();
+        break;
+      case "oversleep": {
+        const until = this.#clock.now() + TTL * 1_000;
+        while ((this.#clock.nextTime() ?? Infinity) <= until) this.#clock.runNext();
+        this.#clock.advanceTo(until);
+        break;
+      }
+      case "answer": {
+        const [call] = this.#calls.splice(input.at, 1);
+        const { answer } = input.answer;
+        if (answer instanceof StoreError) call!.reject(answer);
+        else call!.resolve(answer);
+        break;
+      }
+      case "tell":
+        this.#watches[input.at]!.tell(watchResponse(input.response));
+        break;
+      case "applied":
+        this.#lock.applied?.(input.asked.request, input.answer.answer);
+    }
+  }
+
+  #wait(what: "lock" | "unlock", done: Promise<unknown>): void {
+    this.#waitsFor = what;
+    this.#told = undefined;
+    done.then(
+      (token) => {
+        this.#waitsFor = undefined;
+        if (what === "lock") this.#token = Number(token ?? 0);
+      },
+      (error) => {
+        this.#waitsFor = undefined;
+        if (what === "lock") this.#told = error.outcome;
+      },
+    );
+  }
+
+  readonly #ask = <Q extends Request>(
+    request: Q,
+    { signal }: { readonly signal?: AbortSignal | undefined },
+  ): Promise<Response<ResultOf<Q>>> =>
+    new Promise((resolve, reject) => {
+      const id = this.#sent++;
+      const writes = ruleOf(request, "changes") !== "nothing";
+      const end =
+        <T>(how: (value: T) => void) =>
+        (value: T): void => {
+          forget();
+          how(value);
+        };
+      const answered = { resolve: end(resolve as (answer: Response) => void), reject: end(reject) };
+      this.#calls.push({ id, asked: asked(request), writes, ...answered });
+      const forget = onceAborted(signal, () => {
+        this.#calls = this.#calls.filter((call) => call.id !== id);
+        reject(new StoreError("CANCELLED", { outcome: writes ? "unknown" : "rejected" }));
+      });
+    });
+
+  /** Returns a function that ends the watch. */
+  #watch({ key, startRevision = 0 }: WatchCreate, tell: Watching["tell"]): () => void {
+    const watching = { key, from: startRevision, tell };
+    this.#watches.push(watching);
+    tell(watchResponse({ created: true }));
+    return () => {
+      this.#watches = this.#watches.filter((each) => each !== watching);
+    };
+  }
+
+  async #mutex(number: number): Promise<Lock> {
+    const clock = this.#clock;
+    const random = { next: () => 0, bytes: (length: number) => new Uint8Array(length).fill(number) };
+    const channel: Pick<Channel, "watch"> = {
+      watch: (receiver) => {
+        let close = (): void => {};
+        const request = (create: { readonly kind: string }): void => {
+          if (create.kind !== "create") return;
+          close = this.#watch(create as unknown as WatchCreate, (response) => receiver.receive(response, 0));
+        };
+        return { request, consumed: () => {}, close: () => close() };
+      },
+    };
+    const host = { clock, random, members: () => 3, channel: async () => channel as Channel, failed: () => {} };
+    const id = leaseId(this.#lease);
+    const renewed = { header: headerOf(1), result: { kind: "leaseKeepAlive", id, ttl: TTL } };
+    let renewals = 0;
+    const leases = new Leases({
+      clock,
+      // The first renewal opens the session. No later one has an answer yet.
+      send: async () => (renewals++ === 0 ? (renewed as never) : new Promise<never>(() => {})),
+      pause: () => new Promise(() => {}),
+    });
+    const client = new Namespace(
+      {
+        host: {
+          clock,
+          random,
+          timeoutMs: 5_000,
+          holder: "4312@web-7",
+          isInProcess: false,
+          prefix: EMPTY,
+          closed: new AbortController().signal,
+          sessions: new OpenSessions(clock),
+        },
+        request: this.#ask,
+        watch: (key, options, prefix) =>
+          new Watch({ ...host, prefix, findAnother: async () => false, ended: () => {} }, key, options),
+        leases: () => leases,
+      },
+      "",
+    );
+    const session = await Session.open(client, { lease: id });
+    const mutex = new Mutex(session, "q");
+    return {
+      take: async (how, signal) => {
+        await mutex[how]({ signal });
+        return mutex.token;
+      },
+      unlock: () => mutex.unlock(),
+      get isAlive() {
+        return !session.signal.aborted;
+      },
+      state: () => print(mutex, ["session", "client", "header"]),
+    };
+  }
+
+  #service(): Lock {
+    const queues = new Queues({
+      clock: this.#clock,
+      requestTimeoutMs: 5_000,
+      isOwn: () => true,
+      call: (request, { signal }) => this.#ask(request, { signal }),
+      watch: (outlet) => {
+        const ends: (() => void)[] = [];
+        return {
+          request: (request) => {
+            if (request.kind === "create") ends.push(this.#watch(request, (response) => outlet.send(response)));
+          },
+          resume: () => {},
+          close: () => {
+            for (const end of ends) end();
+          },
+        };
+      },
+    });
+    const call = { timeoutMs: 1e9, user: 0 };
+    const lock = { kind: "lock", name: encodeUtf8("q"), lease: leaseId(this.#lease) } as const;
+    const unlock = { kind: "unlock", key: encodeUtf8(keyOf(this.#lease)) } as const;
+    return {
+      take: async (_, signal) => {
+        const { result } = await queues.handle(lock, { ...call, signal });
+        return result.kind === "lock" ? result.token : undefined;
+      },
+      // The caller repeats its request until it has an answer.
+      unlock: async () => {
+        for (;;) {
+          const error = await queues.handle(unlock, call).then(
+            () => undefined,
+            (error) => error,
+          );
+          if (error?.outcome !== "unknown") return;
+        }
+      },
+      isAlive: true,
+      applied: (request, answer) => {
+        const outcome =
+          answer instanceof StoreError
+            ? ({ ok: false, error: answer } as const)
+            : ({ ok: true, result: answer.result as Result } as const);
+        const envelope = envelopeOf(request as Command);
+        queues.applied?.({ index: logIndex(1), term: term(1), position: 0, isLast: true, envelope, outcome });
+      },
+      state: () => print(queues, ["_o_"]),
+    };
+  }
+}
+
+const watchResponse = (about: Partial<WatchResponse>): WatchResponse => ({
+  ...{ watchId: 1, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
+  ...{ header: headerOf(1), events: [] },
+  ...about,
+});
+
+function nameOf(input: ToProgram): string {
+  if (input.kind === "answer") return `${input.at}${input.answer.name}`;
+  if (input.kind === "applied") return `applied${input.answer.name}`;
+  if (input.kind !== "tell") return input.kind;
+  return `tell${input.at}${input.response.header?.revision ?? input.response.compactRevision}`;
+}
+
+// -- the search --------------------------------------------------------------------------------------------------------
+
+export interface Options {
+  /** The code that the programs run: a client's lock, or the lock service. */
+  readonly kind: "mutex" | "service";
+  /** The lease of each program, from 1 on. Programs may share one. */
+  readonly leases: readonly number[];
+  /** Somebody else has the lock at first, and ends at any time. */
+  readonly isTaken?: boolean;
+  readonly budget: Budget;
+}
+
+/** How often each event may happen, in all programs together. */
+export interface Budget {
+  /** A program begins to wait for the lock. */
+  readonly lock: number;
+  /** A program takes the lock if it is free. */
+  readonly tryLock?: number;
+  readonly giveUp?: number;
+  /** A write has no answer, and may still be applied until the next write of the program is. */
+  readonly lose?: number;
+  /** An answer is late. */
+  readonly delay?: number;
+  /** A program waits until its next time limit is over. */
+  readonly pass?: number;
+  /** A program is cut off, or stands still, until its session is over. */
+  readonly oversleep?: number;
+  readonly kill?: number;
+  /** The history is compacted before a watch has told of a deletion. */
+  readonly compact?: number;
+}
+
+const TOLD: Readonly<Record<keyof Budget, string>> = {
+  lock: "begins to wait for the lock",
+  tryLock: "tries to take the lock",
+  giveUp: "gives up",
+  lose: "gets no answer",
+  delay: "waits for its answer",
+  pass: "waits until a time limit is over",
+  oversleep: "is cut off until its session is over",
+  kill: "is killed",
+  compact: "hears that the history is compacted",
+};
+
+const KINDS = ["lock", "tryLock", "giveUp", "lose", "delay", "pass", "oversleep", "kill", "compact"] as const;
+const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT] = KINDS.keys() as unknown as number[];
+/** What happens without a budget. */
+const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [9, 10, 11, 12, 13] as const;
+
+/** An answer that is late, or a write whose program no longer waits for it. */
+type Packet =
+  | { readonly program: number; readonly id: number; readonly answer: Answer }
+  | { readonly program: number; readonly before: number; readonly asked: Asked };
+
+/** Where things are in a world. After the programs come the packets. */
+const [STORE, HIGHEST, USED, PROGRAMS] = [0, 1, 2, 3];
+const NAMES = ["A", "B", "C"];
+
+export class LockQueueModel implements Model {
+  readonly start: World;
+  readonly #o: Options;
+  readonly #packets = new Numbered<Packet>();
+  readonly #store: Part<Request, FromStore>;
+  readonly #queues: Queue[];
+  readonly #programs: readonly Part<ToProgram, View>[];
+  readonly #views: View[][];
+  readonly #end: number;
+
+  constructor(options: Options) {
+    const { kind, leases, isTaken = false } = options;
+    this.#o = options;
+    this.#end = PROGRAMS + leases.length;
+    this.#store = new Part(() => new LiveStore(leases, isTaken));
+    this.#queues = [new LiveStore(leases, isTaken).queue];
+    this.#programs = leases.map((lease, i) => new Part(() => new LiveProgram(lease).open(kind, i)));
+    this.#views = leases.map(() => [{ ...DEAD_VIEW, isAlive: true }]);
+    this.start = [0, 0, 0, ...leases.map(() => 0)];
+  }
+
+  events(world: World): number[] {
+    const { leases, isTaken, kind } = this.#o;
+    const { leases: live, deletions } = this.#queues[world[STORE]!]!;
+    const programs = this.#all(world);
+    const late = new Set<number>();
+    const events: number[] = [];
+    for (let i = this.#end; i < world.length; i++) {
+      const packet = this.#packets.all[world[i]!]!;
+      if ("id" in packet) late.add(packet.program * 64 + packet.id);
+      events.push(eventOf(ARRIVE, 0, i - this.#end));
+    }
+    for (const [i, { calls, watches, waitsFor, token, isAlive, hasLimit }] of programs.entries()) {
+      if (world[PROGRAMS + i] === DEAD) continue;
+      const may = (event: number, argument = 0): void => {
+        if (event >= KINDS.length || this.#has(world, event)) events.push(eventOf(event, i, argument));
+      };
+      // If a program unlocks, the others with its lease lose the lock too (docs/guide/locks-and-elections.md).
+      const others = programs.filter((_, j) => j !== i && leases[j] === leases[i]);
+      if (waitsFor === undefined && token === 0 && isAlive && others.every((other) => other.waitsFor !== "unlock")) {
+        may(LOCK!);
+        if (kind === "mutex") may(TRY_LOCK!);
+      }
+      if (token > 0 && others.every((other) => other.waitsFor === undefined && other.token === 0)) may(UNLOCK);
+      if (waitsFor === "lock") may(GIVE_UP!);
+      for (const [at, { id, writes }] of calls.entries()) {
+        if (late.has(i * 64 + id)) continue;
+        may(ASK, at);
+        may(DELAY!, at);
+        if (writes) may(LOSE!, at);
+      }
+      for (const [at, { key, from }] of watches.entries()) {
+        if (!deletions.some((gone) => gone.key === key && gone.revision >= from)) continue;
+        may(TELL, at);
+        may(COMPACT!, at);
+      }
+      if (hasLimit) may(PASS!);
+      if (isAlive && kind === "mutex") may(OVERSLEEP!);
+      may(KILL!);
+    }
+    for (const lease of live) {
+      const isUsed = programs.some(({ isAlive }, i) => isAlive && leases[i] === lease);
+      if (!isUsed && (lease !== OTHER || isTaken)) events.push(eventOf(EXPIRE, 0, lease));
+    }
+    return events;
+  }
+
+  after(world: World, event: number): number[] | undefined | Promise<number[] | undefined> {
+    return whenKnown(() => this.#after(world, event));
+  }
+
+  #after(before: World, event: number): number[] {
+    const [kind, i, argument] = partsOf(event);
+    const world = [...before];
+    if (kind < KINDS.length) world[USED]! += 1 << (3 * kind);
+    const view = this.#view(world, i);
+    switch (kind) {
+      case ASK:
+        this.#toProgram(world, i, { kind: "answer", at: argument, answer: this.#request(world, i, argument) });
+        break;
+      case DELAY: {
+        const { id } = view.calls[argument]!;
+        const answer = this.#request(world, i, argument);
+        this.#send(world, `${i} ${id} ${answer.name}`, { program: i, id, answer });
+        break;
+      }
+      case LOSE:
+        this.#toProgram(world, i, { kind: "answer", at: argument, answer: LOST });
+        break;
+      case ARRIVE:
+        this.#arrive(world, this.#end + argument);
+        break;
+      case TELL:
+      case COMPACT: {
+        const { key, from } = view.watches[argument]!;
+        const { deletions } = this.#queues[world[STORE]!]!;
+        const at = deletions.find((gone) => gone.key === key && gone.revision >= from)!.revision;
+        const response = kind === TELL ? deletionOf(key, at) : { canceled: true, compactRevision: at };
+        this.#toProgram(world, i, { kind: "tell", at: argument, response });
+        break;
+      }
+      case EXPIRE:
+        this.#toStore(world, asked({ kind: "leaseRevoke", id: leaseId(argument) }));
+        break;
+      case KILL:
+        this.#gone(world, i, view, DEAD_VIEW);
+        world[PROGRAMS + i] = DEAD;
+        break;
+      default:
+        this.#toProgram(world, i, { kind: kind === UNLOCK ? "unlock" : (KINDS[kind] as "lock") });
+    }
+    world.push(...world.splice(this.#end).sort((a, b) => a - b));
+    this.#judge(world);
+    return world;
+  }
+
+  /** The event may happen once more. */
+  #has(world: World, kind: number): boolean {
+    return ((world[USED]! >> (3 * kind)) & 7) < (this.#o.budget[KINDS[kind]!] ?? 0);
+  }
+
+  #view(world: World, i: number): View {
+    const state = world[PROGRAMS + i]!;
+    return state === DEAD ? DEAD_VIEW : this.#views[i]![state]!;
+  }
+
+  #all(world: World): readonly View[] {
+    return this.#o.leases.map((_, i) => this.#view(world, i));
+  }
+
+  #send(world: number[], name: string, packet: Packet): void {
+    world.push(this.#packets.of(name, () => packet));
+  }
+
+  #toStore(world: number[], { name, request }: Asked): Answer {
+    const { next, out } = this.#store.step(world[STORE]!, name, () => request);
+    world[STORE] = next;
+    this.#queues[next] = out.queue;
+    return out.answer;
+  }
+
+  /** Applies the request of a program. Its earlier writes cannot come any more. */
+  #request(world: number[], i: number, at: number): Answer {
+    const { id, asked, writes } = this.#view(world, i).calls[at]!;
+    if (writes) {
+      const left = world.splice(this.#end).filter((number) => {
+        const packet = this.#packets.all[number]!;
+        return packet.program !== i || "id" in packet || packet.before > id;
+      });
+      world.push(...left);
+    }
+    return this.#toStore(world, asked);
+  }
+
+  #toProgram(world: number[], i: number, input: ToProgram): void {
+    const before = this.#view(world, i);
+    const { next, out } = this.#programs[i]!.step(world[PROGRAMS + i]!, nameOf(input), () => input);
+    world[PROGRAMS + i] = next;
+    this.#views[i]![next] = out;
+    const isAnswered = input.kind === "answer" && input.answer !== LOST;
+    this.#gone(world, i, before, out, isAnswered ? before.calls[input.at]!.id : -1);
+    const { token, waitsFor, told } = out;
+    if (token !== 0 && before.token === 0) {
+      if (token < world[HIGHEST]!)
+        throw new Error(`lock-token: ${NAMES[i]} gets the token ${token} after ${world[HIGHEST]}`);
+      world[HIGHEST] = token;
+    }
+    const { leases } = this.#o;
+    // Another call of the lease may still clean up.
+    const isAlone = out.calls.length === 0 && leases.every((lease, j) => j === i || lease !== leases[i]);
+    const isLeft = this.#queues[world[STORE]!]!.keys.some(({ lease }) => lease === leases[i]);
+    if (before.waitsFor === "lock" && waitsFor === undefined && told === "rejected" && isAlone && isLeft && out.isAlive)
+      throw new Error(`lock-outcome: ${NAMES[i]} hears that nothing has happened, and its key is in the queue`);
+  }
+
+  /** What happens to the calls that a program no longer waits for. */
+  #gone(world: number[], i: number, before: View, after: View, answered = -1): void {
+    const isGone = (id: number): boolean => after.calls.every((call) => call.id !== id);
+    const isIdle = after.calls.length === 0 && after.sent === 0;
+    const late = new Set<number>();
+    for (const number of world.splice(this.#end)) {
+      const packet = this.#packets.all[number]!;
+      if (packet.program !== i) world.push(number);
+      else if ("id" in packet) {
+        late.add(packet.id);
+        if (!isGone(packet.id)) world.push(number);
+      } else this.#leave(world, i, isIdle ? 0 : packet.before, packet.asked);
+    }
+    for (const { id, asked, writes } of before.calls) {
+      if (writes && id !== answered && isGone(id) && !late.has(id))
+        this.#leave(world, i, isIdle ? 0 : before.sent, asked);
+    }
+  }
+
+  #leave(world: number[], program: number, before: number, asked: Asked): void {
+    this.#send(world, `late ${program} ${before} ${asked.name}`, { program, before, asked });
+  }
+
+  #arrive(world: number[], place: number): void {
+    const packet = this.#packets.all[world[place]!]!;
+    const { program } = packet;
+    if ("id" in packet) {
+      const at = this.#view(world, program).calls.findIndex(({ id }) => id === packet.id);
+      this.#toProgram(world, program, { kind: "answer", at, answer: packet.answer });
+      return;
+    }
+    world.splice(place, 1);
+    const answer = this.#toStore(world, packet.asked);
+    // A member applies its own writes, also those that it no longer waits for.
+    if (this.#o.kind === "service" && world[PROGRAMS + program] !== DEAD)
+      this.#toProgram(world, program, { kind: "applied", asked: packet.asked, answer });
+  }
+
+  #judge(world: World): void {
+    const { leases } = this.#o;
+    const { keys, deletions } = this.#queues[world[STORE]!]!;
+    const [first] = keys;
+    const programs = this.#all(world);
+    for (const [i, { token, isAlive }] of programs.entries()) {
+      if (token > 0 && isAlive && (first?.created !== token || first.lease !== leases[i]))
+        throw new Error(`lock-holder: ${NAMES[i]} has the lock, and its key is not the first one`);
+    }
+    // Does anything still happen by itself?
+    for (const { calls, watches } of programs) {
+      if (calls.length > 0) return;
+      if (watches.some(({ key, from }) => deletions.some((gone) => gone.key === key && gone.revision >= from))) return;
+    }
+    for (const { lease, created } of keys) {
+      const users = programs.filter(({ isAlive }, i) => isAlive && leases[i] === lease);
+      // The lease ends soon. So does that of a program that does not know whether it has the lock.
+      if (users.length === 0 || users.some(({ told }) => told === "unknown")) return;
+      if (users.every(({ token, waitsFor }) => token !== created && waitsFor === undefined))
+        throw new Error(`lock-free: nobody needs the key of lease ${lease}, and it stays in the queue`);
+    }
+    for (const [i, { waitsFor }] of programs.entries()) {
+      if (waitsFor === "unlock" || (waitsFor === "lock" && (first === undefined || first.lease === leases[i])))
+        throw new Error(`lock-free: ${NAMES[i]} waits for ever`);
+    }
+  }
+
+  tell(world: World, event: number): string {
+    const [kind, i, argument] = partsOf(event);
+    const name = NAMES[i];
+    const { calls, watches } = this.#view(world, i);
+    switch (kind) {
+      case ASK:
+        return `${name} asks: ${show(calls[argument]!.asked.request)}`;
+      case DELAY:
+        return `${name} asks, and does not hear the answer yet: ${show(calls[argument]!.asked.request)}`;
+      case LOSE:
+        return `${name} gets no answer: ${show(calls[argument]!.asked.request)}`;
+      case TELL:
+        return `${name} hears that ${watches[argument]!.key} is gone`;
+      case EXPIRE:
+        return `lease ${argument} ends`;
+      case ARRIVE: {
+        const packet = this.#packets.all[world[this.#end + argument]!]!;
+        if ("id" in packet) return `${NAMES[packet.program]} hears its answer`;
+        return `a late request of ${NAMES[packet.program]}: ${show(packet.asked.request)}`;
+      }
+      case UNLOCK:
+        return `${name} unlocks`;
+      default:
+        return `${name} ${TOLD[KINDS[kind]!]}`;
+    }
+  }
+}
+
+const LOST: Answer = { name: "lost", answer: new StoreError("TIMEOUT", { outcome: "unknown" }) };
+const eventOf = (kind: number, program: number, argument: number): number => argument * 64 + program * 16 + kind;
+const partsOf = (event: number): [kind: number, program: number, argument: number] => [
+  event % 16,
+  (event >> 4) % 4,
+  event >> 6,
+];
+
+function deletionOf(key: string, at: number): Partial<WatchResponse> {
+  const kv = { key: encodeUtf8(key), createRevision: revision(0), modRevision: revision(at), version: 0 };
+  return {
+    header: headerOf(at),
+    events: [{ type: "delete", kv: { ...kv, value: new Uint8Array(), lease: NO_LEASE } }],
+  };
+}
+
+/** A request as people would say it. */
+function show(request: Request): string {
+  switch (request.kind) {
+    case "txn": {
+      const { compare, success, failure } = request;
+      const all = (operations: readonly Request[]): string => operations.map(show).join(" and ") || "do nothing";
+      return `if ${compare.map(showCompare).join(" and ")}, ${all(success)}, else ${all(failure)}`;
+    }
+    case "put":
+      return `put ${decodeUtf8(request.key)}`;
+    case "deleteRange":
+      return `delete ${decodeUtf8(request.key)}`;
+    case "range": {
+      const { key, maxCreateRevision: most } = request;
+      return `get ${decodeUtf8(key)}${most === undefined ? "" : ` created up to ${most}`}`;
+    }
+    default:
+      return request.kind;
+  }
+}
+
+function showCompare(compare: Compare): string {
+  const { key, result, target, ...value } = compare;
+  const sign = { equal: "=", notEqual: "!=", greater: ">", less: "<" }[result];
+  return `${target} of ${decodeUtf8(key)} ${sign} ${Object.values(value).at(-1)}`;
+}

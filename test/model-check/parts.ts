@@ -1,0 +1,138 @@
+/**
+ * Parts of a small case that are real objects of quorate. What an input does to a part depends on the state of that part alone. So each
+ * input runs once on each state, and a search looks the rest up.
+ */
+import { isDeepStrictEqual } from "node:util";
+import { NumberMap } from "../../src/base/number-map.ts";
+
+/** Objects that take one input after another. */
+export interface Live<In, Out> {
+  take(input: In): Out | Promise<Out>;
+  /** Two objects with the same text do the same from now on. */
+  state(): string;
+}
+
+export interface Step<Out> {
+  /** The number of the next state. */
+  readonly next: number;
+  readonly out: Out;
+}
+
+interface State<In, Out> {
+  /** The inputs that lead to the state. */
+  readonly way: readonly In[];
+  /** An object in this state. The next input takes it, which saves the way. */
+  live: Live<In, Out> | undefined;
+  readonly steps: Map<string, (Step<Out> | { readonly error: unknown }) & { readonly input: In }>;
+}
+
+/** How many other ways to a state a part remembers. */
+const OTHERS_MAX = 10_000;
+
+export class Part<In, Out> {
+  readonly #begin: () => Live<In, Out> | Promise<Live<In, Out>>;
+  /** By their texts. */
+  readonly #numbers = new Map<string, number>();
+  /** Each object begins in state 0. */
+  readonly #states: State<In, Out>[] = [{ way: [], live: undefined, steps: new Map() }];
+  readonly #others: { readonly state: State<In, Out>; readonly way: readonly In[] }[] = [];
+
+  constructor(begin: () => Live<In, Out> | Promise<Live<In, Out>>) {
+    this.#begin = begin;
+  }
+
+  /** `name` names the input. Throws a promise if the input has never run in this state: see `whenKnown`. */
+  step(state: number, name: string, input: () => In): Step<Out> {
+    const known = this.#states[state]!.steps.get(name);
+    if (known === undefined) throw this.#run(state, name, input());
+    if ("error" in known) throw known.error;
+    return known;
+  }
+
+  /**
+   * Objects may come to one state in several ways. Gives inputs to objects that have come in another way than the first one, and returns how
+   * many did the same. Throws if one did not: `state()` then leaves something out, and the search may have missed something.
+   */
+  async check(most: number): Promise<number> {
+    const inputs = this.#others.flatMap(({ state, way }) => [...state.steps].map((step) => ({ way, step })));
+    const sample = inputs.filter((_, i) => i % Math.ceil(inputs.length / most) === 0);
+    for (const { way, step } of sample) {
+      const [name, known] = step;
+      const live = await this.#after(way);
+      const out = await Promise.resolve(live.take(known.input)).catch((error: unknown) => ({ error }));
+      if ("error" in known || !isDeepStrictEqual(out, known.out) || this.#numbers.get(live.state()) !== known.next)
+        throw new Error(`two objects look the same, and "${name}" makes a difference`);
+    }
+    return sample.length;
+  }
+
+  async #run(state: number, name: string, input: In): Promise<void> {
+    const from = this.#states[state]!;
+    const live = from.live ?? (await this.#after(from.way));
+    from.live = undefined;
+    if (state === 0) this.#numbers.set(live.state(), 0);
+    const way = [...from.way, input];
+    try {
+      const out = await live.take(input);
+      const text = live.state();
+      const next = this.#numbers.get(text) ?? this.#states.length;
+      from.steps.set(name, { next, out, input });
+      this.#numbers.set(text, next);
+      const known = this.#states[next];
+      if (known === undefined) this.#states.push({ way, live, steps: new Map() });
+      else {
+        known.live = live;
+        if (this.#others.length < OTHERS_MAX) this.#others.push({ state: known, way });
+      }
+    } catch (error) {
+      from.steps.set(name, { error, input });
+    }
+  }
+
+  async #after(way: readonly In[]): Promise<Live<In, Out>> {
+    const live = await this.#begin();
+    for (const input of way) await live.take(input);
+    return live;
+  }
+}
+
+/** Runs `ask` again whenever a part has thrown a promise, and the promise is fulfilled. */
+export function whenKnown<T>(ask: () => T): T | Promise<T> {
+  try {
+    return ask();
+  } catch (error) {
+    if (error instanceof Promise) return error.then(() => whenKnown(ask));
+    throw error;
+  }
+}
+
+/** A number that a member gives to a call (replica/request-ids.ts). It only names the call. */
+const isRef = (key: unknown): boolean => typeof key === "number" && key > 2 ** 32;
+
+/** Everything in an object, but functions, and fields whose names begin like one in `without`. */
+export function print(value: unknown, without: readonly string[] = [], seen: unknown[] = []): string {
+  if (typeof value === "function") return "f";
+  if (typeof value !== "object" || value === null) return String(value);
+  const at = seen.indexOf(value);
+  if (at >= 0) return `@${at}`;
+  seen.push(value);
+  const each = (one: unknown): string => print(one, without, seen);
+  // Its arrays show what was there before.
+  if (value instanceof NumberMap)
+    return each(
+      new Map(
+        value
+          .keys()
+          .sort()
+          .map((key) => [key, value.get(key)]),
+      ),
+    );
+  if (value instanceof Uint8Array) return `<${Buffer.from(value).toString("base64")}>`;
+  if (Array.isArray(value) || value instanceof Set) return `[${Array.from(value, each).join()}]`;
+  if (value instanceof Map) {
+    const entries = Array.from(value, ([key, one]) => (isRef(key) ? each(one) : `${each(key)}:${each(one)}`));
+    return `{${entries.join()}}`;
+  }
+  const fields = Object.entries(value).filter(([name]) => !without.some((start) => name.startsWith(start)));
+  return `(${fields.map(([, one]) => each(one)).join()})`;
+}

@@ -1,0 +1,188 @@
+/** The small cases of the Raft core. */
+import type { MemberId } from "../../src/base/ids.ts";
+import type { ConfChange, ConfChangeStep } from "../../src/raft/membership-types.ts";
+import type { Sources } from "../support/mutate.ts";
+import type { Case } from "./cases.ts";
+import { load, open } from "./open.ts";
+import type { RaftCase } from "./raft.ts";
+import type { Model } from "./search.ts";
+
+const id = (n: number): MemberId => BigInt(n) as MemberId;
+const change = (...steps: ConfChangeStep[]): Pick<ConfChange, "steps" | "transition"> => ({
+  steps,
+  transition: "auto",
+});
+const add = (n: number): ConfChangeStep => ({ action: "addVoter", id: id(n) });
+const remove = (n: number): ConfChangeStep => ({ action: "remove", id: id(n) });
+
+interface Row extends Omit<Case, "model"> {
+  readonly options: RaftCase;
+}
+
+const ROWS: readonly Row[] = [
+  {
+    name: "raft/first-election",
+    what: "three new members, an election and a crash",
+    options: { voters: 3, fresh: true, budget: { campaign: 1, crash: 1 } },
+    worlds: 8_493,
+  },
+  {
+    name: "raft/elections",
+    what: "two elections and two writes, while members are cut off twice",
+    options: { voters: 3, calm: true, budget: { campaign: 2, propose: 2, cut: 2 } },
+    worlds: 87_094,
+  },
+  {
+    name: "raft/restart",
+    what: "two members, two elections, a write and a crash",
+    options: { voters: 2, budget: { campaign: 2, propose: 1, crash: 1 } },
+    worlds: 4_384,
+  },
+  {
+    name: "raft/write",
+    what: "an election and a write, in any order",
+    options: { voters: 3, budget: { campaign: 1, propose: 1 } },
+    worlds: 95_907,
+  },
+  {
+    name: "raft/overtaking",
+    what: "two members, an election and two writes, and messages overtake each other",
+    options: { voters: 2, anyOrder: true, budget: { campaign: 1, propose: 2 } },
+    worlds: 4_020,
+  },
+  {
+    name: "raft/late-apply",
+    what: "two members apply entries late, with two writes to disk at a time, an election and two writes",
+    options: { voters: 2, writesMax: 2, lateApply: true, budget: { campaign: 1, propose: 2 } },
+    worlds: 1_819,
+  },
+  {
+    name: "raft/held-back",
+    what: "a leader holds back appends; an election and two writes",
+    options: { voters: 2, holds: true, budget: { campaign: 1, propose: 2 } },
+    worlds: 1_525,
+  },
+  {
+    name: "raft/reads",
+    what: "a read and two elections, while members are cut off twice",
+    options: { voters: 3, calm: true, budget: { campaign: 2, read: 1, cut: 2 } },
+    worlds: 49_512,
+  },
+  {
+    name: "raft/late-answer",
+    what: "a read, and a late answer to a heartbeat before it",
+    options: { voters: 3, calm: true, budget: { campaign: 1, read: 1, tick: 1, delay: 1, cut: 1 } },
+    worlds: 96_995,
+  },
+  {
+    name: "raft/removal",
+    what: "a member is removed, perhaps the leader; a read, an election, and a member is cut off",
+    options: {
+      voters: 3,
+      calm: true,
+      changes: [change(remove(1)), change(remove(3))],
+      budget: { campaign: 1, change: 1, read: 1, cut: 1 },
+    },
+    worlds: 20_552,
+  },
+  {
+    name: "raft/last-member",
+    what: "one of two members is removed, in any order with an election and a write",
+    options: { voters: 2, changes: [change(remove(1))], budget: { campaign: 1, change: 1, propose: 1 } },
+    worlds: 8_384,
+  },
+  {
+    name: "raft/replacement",
+    what: "a new member takes the place of the only one, which loses power; two elections",
+    options: {
+      voters: 1,
+      newcomers: 1,
+      changes: [change(remove(1), add(2))],
+      budget: { change: 1, campaign: 2, crash: 1, release: 1 },
+    },
+    worlds: 13_663,
+  },
+  {
+    name: "raft/new-member",
+    what: "a third member joins with a snapshot; two elections and a write, while members are cut off twice",
+    options: {
+      voters: 2,
+      newcomers: 1,
+      calm: true,
+      changes: [change(add(3))],
+      budget: { change: 1, propose: 1, campaign: 2, release: 1, cut: 2 },
+    },
+    worlds: 90_152,
+  },
+  {
+    name: "raft/old-entries",
+    what: "three elections and a write, while members are cut off three times (Figure 8 of the Raft paper)",
+    options: { voters: 3, calm: true, budget: { campaign: 3, propose: 1, cut: 3 } },
+    worlds: 288_256,
+    long: true,
+  },
+  {
+    name: "raft/heartbeats",
+    what: "three elections, a write and a heartbeat, while members are cut off twice",
+    options: { voters: 3, calm: true, budget: { campaign: 3, propose: 1, cut: 2, tick: 1 } },
+    worlds: 350_000,
+    long: true,
+  },
+  {
+    name: "raft/read-rounds",
+    what: "two reads, and a late answer to a heartbeat before them",
+    options: { voters: 3, calm: true, budget: { campaign: 1, read: 2, tick: 1, delay: 1, cut: 1 } },
+    worlds: 955_938,
+    long: true,
+  },
+  {
+    name: "raft/removals",
+    what: "two members are removed one after the other, and members apply that late; a write and an election",
+    options: {
+      voters: 3,
+      calm: true,
+      lateApply: true,
+      changes: [change(remove(2)), change(remove(3))],
+      budget: { change: 2, campaign: 1, cut: 1, delay: 1, propose: 1 },
+    },
+    worlds: 600_000,
+    long: true,
+  },
+  {
+    name: "raft/late-vote",
+    what: "a candidate loses power and asks again, and an old vote arrives late (E14)",
+    options: { voters: 3, calm: true, restless: [3], budget: { campaign: 3, propose: 1, crash: 1, delay: 3 } },
+    worlds: 12_408_010,
+    long: true,
+  },
+  {
+    name: "raft/late-apply-crash",
+    what: "two members apply entries late; messages overtake each other; an election, two writes and a crash",
+    options: { voters: 2, lateApply: true, anyOrder: true, budget: { campaign: 1, propose: 2, crash: 1 } },
+    worlds: undefined,
+  },
+  {
+    name: "raft/slow-disks",
+    what: "two slow disks, two writes, an election and a crash, while members are cut off twice",
+    options: { voters: 3, calm: true, budget: { campaign: 1, propose: 2, delay: 2, crash: 1, cut: 2 } },
+    worlds: undefined,
+  },
+  {
+    name: "raft/five",
+    what: "the largest: five members, three elections, two writes, two crashes, and three delays",
+    options: { voters: 5, calm: true, budget: { campaign: 3, propose: 2, crash: 2, delay: 3, cut: 1 } },
+    worlds: undefined,
+  },
+];
+
+/** `changed`: see `load`. */
+export async function raftModel(name: string, changed?: Sources): Promise<Model> {
+  type Module = typeof import("./raft.ts");
+  const { RaftModel } = await (changed === undefined ? open<Module>("raft.ts") : load<Module>("raft.ts", changed));
+  return new RaftModel(ROWS.find((row) => row.name === name)!.options);
+}
+
+export const RAFT_CASES: readonly Case[] = ROWS.map(({ options: _, ...row }) => ({
+  ...row,
+  model: () => raftModel(row.name),
+}));

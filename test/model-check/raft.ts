@@ -1,0 +1,638 @@
+/**
+ * The Raft core in the small. A member is a core with the plain host of test/unit/raft/group.ts around it: a disk, writes under way, entries to
+ * apply.
+ *
+ * What an event does to a member depends on that member alone. So each event runs once on each state of a member, and is looked up from then
+ * on. A world is a list of numbers: the budget that is used, what has happened so far, who is cut off, the states of the members, then the
+ * messages on their way.
+ */
+import type { MemberId } from "../../src/base/ids.ts";
+import type { Entry } from "../../src/raft/entry.ts";
+import type { ConfChange, ConfState } from "../../src/raft/membership-types.ts";
+import type { Message } from "../../src/raft/message.ts";
+import { majority } from "../../src/raft/quorum.ts";
+import type { PersistBatch } from "../../src/raft/ready.ts";
+import { Group, type Packet, type SimNode } from "../unit/raft/group.ts";
+import { Oracle } from "../unit/raft/oracle.ts";
+import { printMessage } from "../unit/raft/print.ts";
+import { type Model, Numbered, type World } from "./search.ts";
+
+/** These events happen at most as often as the budget of the case says. */
+const LIMITED = [
+  /** Nobody has heard from a leader for an election timeout, and one member asks for pre-votes. */
+  "campaign",
+  /** A tick of a leader's clock: heartbeats, and at every second one the check that a quorum answers. */
+  "tick",
+  "propose",
+  "read",
+  /** A member loses power, with some of the writes under way, and starts again. */
+  "crash",
+  /** A message arrives, and will arrive again. */
+  "duplicate",
+  "transfer",
+  /** A leader hears that a member cannot be reached. */
+  "unreachable",
+  /** A leader proposes one of the case's changes of the configuration. */
+  "change",
+  /** A member saves its state and drops the log up to there. */
+  "release",
+  /** No message to or from one member passes, or all pass again. */
+  "cut",
+  /** In a calm case: the next message comes at any later time instead, or a member's disk and state machine take their time. */
+  "delay",
+] as const;
+/** What disks, state machines and the network do: always possible, and free. */
+const FREE = ["write", "apply", "push", "receive"] as const;
+/** "forget": a follower has not heard from its leader. A part of "campaign". */
+const KINDS = [...LIMITED, ...FREE, "forget"] as const;
+type Limited = (typeof LIMITED)[number];
+type Kind = (typeof KINDS)[number];
+
+export interface RaftCase {
+  readonly voters: number;
+  /** Further members with empty disks. A change of the configuration may add them. */
+  readonly newcomers?: number;
+  readonly budget: Partial<Record<Limited, number>>;
+  readonly changes?: readonly Pick<ConfChange, "steps" | "transition">[];
+  /** Only these members campaign and crash. Default: all. */
+  readonly restless?: readonly number[];
+  /** Begins without a leader. Default: member 1 leads, and all is quiet. */
+  readonly fresh?: boolean;
+  /**
+   * For long stories: what is under way ends in order, before anything else happens but crashes, cuts and reads. Only delays disturb that.
+   * Default: in any order.
+   */
+  readonly calm?: boolean;
+  /** Messages on one connection may overtake each other. Default: they arrive in order, or are lost. */
+  readonly anyOrder?: boolean;
+  /** Members apply entries some time after they know of them. Default: at once. */
+  readonly lateApply?: boolean;
+  /** Leaders hold back appends as the driver does. */
+  readonly holds?: boolean;
+  /** Writes that may be under way at once. Default: 1, as in the driver. */
+  readonly writesMax?: number;
+}
+
+/** Where things are in a world. The members come from `FIRST` on, then the messages, and last the delayed messages, as negative numbers. */
+const USED = 0;
+const PAST = 1;
+const APART = 2;
+/** A bit for each member whose disk and state machine are delayed. */
+const SLOW = 3;
+const FIRST = 4;
+/** A budget is at most 3, two bits for each kind. */
+const usedOf = (world: World, kind: number): number => (world[USED]! >> (2 * kind)) & 3;
+
+/** The number of a message, which may be delayed. */
+const numberOf = (message: number): number => (message < 0 ? ~message : message);
+
+/** What the promises need to know of a member. `log` and `disk` have one character for each entry from `base` and `diskBase` on. */
+interface View {
+  readonly leads: boolean;
+  readonly follows: boolean;
+  readonly writes: number;
+  readonly applies: boolean;
+  readonly holds: boolean;
+  readonly term: number;
+  readonly commit: number;
+  /** The vote of this term is on disk. */
+  readonly voted: boolean;
+  readonly conf: ConfState;
+  readonly base: number;
+  readonly log: string;
+  readonly diskBase: number;
+  readonly disk: string;
+  readonly applied: number;
+  /** The state machine and the configuration. */
+  readonly state: string;
+}
+
+interface Member {
+  readonly node: SimNode;
+  readonly view: View;
+  readonly steps: Map<number, Step>;
+}
+
+interface Step {
+  readonly next: number;
+  readonly out: readonly number[];
+  /** Reads that may be answered now. */
+  readonly reads: readonly { readonly ref: number; readonly index: number }[];
+  /** Nothing has changed that a promise is about. */
+  readonly plain: boolean;
+  readonly broken: string | undefined;
+}
+
+/** A message on its way. */
+interface Letter {
+  readonly from: number;
+  readonly to: number;
+  /** Messages with the same number share a connection. */
+  readonly link: number;
+  readonly packet: Packet;
+  /** Instead of the message, the news for the sender of a snapshot that it has arrived. */
+  readonly ended: boolean;
+}
+
+interface Past {
+  /** A bit for each term that had a leader. */
+  readonly led: number;
+  /** The committed entries from index 2 on, and the term in which each was committed. */
+  readonly committed: string;
+  readonly committedIn: string;
+  /** The state at each index. */
+  readonly states: readonly string[];
+  /** For each read: what was committed when it was asked for. */
+  readonly floors: readonly number[];
+}
+
+/** Holds one member to what it must keep alone, and notes what it sends. The search compares the members. */
+class Ear extends Oracle {
+  readonly sentNow: { readonly to: MemberId; readonly message: Message }[] = [];
+
+  override sent(group: Group, node: SimNode, to: MemberId, message: Message): void {
+    // A new one each time, because an oracle remembers the votes of one run, and a search goes through many.
+    new Oracle().sent(group, node, to, message);
+    this.sentNow.push({ to, message });
+  }
+  override observe(): void {}
+  override applied(node: SimNode, { index }: Entry): void {
+    if (index > node.disk.last) throw new Error(`W10: ${node.id} applies ${index}, has ${node.disk.last} on disk`);
+  }
+  override batch({ id, writing, disk }: SimNode, { hardState }: PersistBatch): void {
+    const { term, votedFor } = writing.at(-2)?.hardState ?? disk.hardState;
+    if (hardState.term === term && votedFor !== undefined && hardState.votedFor !== votedFor)
+      throw new Error(`O6: ${id} takes back its vote for ${votedFor} in term ${term}`);
+  }
+  override written(): void {}
+}
+
+/** Entries and messages never change, so copies share them. */
+function copy<T>(x: T): T {
+  if (typeof x !== "object" || x === null || x instanceof Uint8Array || "kind" in x) return x;
+  if (Array.isArray(x)) return x.map(copy) as T;
+  if (x instanceof Map) return new Map(x) as T;
+  if (x instanceof Set) return new Set(x) as T;
+  const made = Object.create(Object.getPrototypeOf(x));
+  for (const key in x) made[key] = key === "config" ? x[key] : copy(x[key]);
+  return made;
+}
+
+function print(x: unknown): string {
+  if (typeof x !== "object" || x === null) return String(x);
+  if (x instanceof Uint8Array) return x.join();
+  if (x instanceof Map || x instanceof Set || Array.isArray(x)) return `[${Array.from(x, print).join()}]`;
+  let text = "";
+  for (const key in x) if (key !== "config") text += `${print((x as Record<string, unknown>)[key])},`;
+  return `(${text})`;
+}
+
+interface OpenInflights {
+  _last_inflights: number[];
+  _size_inflights: number[];
+  _head_inflights: number;
+  readonly count: number;
+}
+
+/** Private fields: see open.ts. */
+interface OpenRaft {
+  readonly _core_raft: {
+    readonly writes: { _handedSeq_writes: number; readonly _outstanding_writes: { seq: number }[] };
+    readonly peers: readonly { readonly inflights: OpenInflights }[];
+    readonly log: { readonly _entries_log: readonly Entry[] };
+  };
+}
+
+/** Numbers that only name things begin anew, so that equal states look equal. */
+function tidy(node: SimNode): void {
+  const { writes, peers } = (node.raft as unknown as OpenRaft)._core_raft;
+  writes._handedSeq_writes = writes._outstanding_writes.length;
+  writes._outstanding_writes.forEach((write, i) => {
+    write.seq = i + 1;
+  });
+  node.writing = node.writing.map((batch, i) => ({ ...batch, seq: i + 1 }));
+  for (const { inflights } of peers) {
+    const { _last_inflights: last, _size_inflights: size, _head_inflights: head, count } = inflights;
+    const places = Array.from({ length: count }, (_, i) => (head + i) % last.length);
+    inflights._last_inflights = places.map((at) => last[at]!);
+    inflights._size_inflights = places.map((at) => size[at]!);
+    inflights._head_inflights = 0;
+  }
+  node.incarnation = 1;
+}
+
+export class RaftModel implements Model {
+  readonly start: World;
+  readonly #o: RaftCase;
+  readonly #count: number;
+  readonly #ear = new Ear();
+  /** The engine for all members: for each step it gets the one member that something happens to. */
+  readonly #group: Group;
+  readonly #members = new Numbered<Member>();
+  readonly #letters = new Numbered<Letter>();
+  readonly #entries = new Numbered<Entry>();
+  readonly #pasts = new Numbered<Past>();
+  readonly #limits: readonly number[];
+
+  constructor(options: RaftCase) {
+    this.#o = options;
+    this.#count = options.voters + (options.newcomers ?? 0);
+    this.#limits = LIMITED.map((kind) => options.budget[kind] ?? 0);
+    const { voters, holds = false, writesMax = 1 } = options;
+    const config = {
+      electionTicks: 2,
+      heartbeatTicks: 1,
+      electionTimeout: () => 2,
+      maxMessageBytes: 24,
+      inflightCountMax: 4,
+      applyBytesMax: 30,
+    };
+    const plain = { voters, config, manual: true, holds, writesMax };
+    const first = new Group(plain);
+    if (options.fresh !== true) first.elect(1);
+    for (let n = voters + 1; n <= this.#count; n++) first.join(BigInt(n) as MemberId);
+    this.#group = new Group({ ...plain, oracle: this.#ear });
+    const nodes = [...first.nodes.values()].map((node) => this.#intern(node));
+    const { view } = this.#members.all[nodes[0]!]!;
+    const led = options.fresh === true ? 0 : 1 << view.term;
+    const committedIn = String.fromCharCode(view.term).repeat(view.log.length);
+    const past = { led, committed: view.log, committedIn, states: [], floors: [] };
+    this.start = [0, this.#past(past), 0, 0, ...nodes];
+  }
+
+  #past(past: Past): number {
+    const { led, committed, committedIn, states, floors } = past;
+    return this.#pasts.of(`${led}|${committed}|${committedIn}|${states.join(";")}|${floors}`, () => past);
+  }
+
+  #intern(node: SimNode): number {
+    tidy(node);
+    return this.#members.of(print(node), () => ({ node, view: this.#view(node), steps: new Map() }));
+  }
+
+  #view({ raft, disk, writing, queue, machine }: SimNode): View {
+    const { role, term, commit, leader, conf, base } = raft.status();
+    const text = (entries: readonly Entry[]): string =>
+      entries.map((entry) => String.fromCharCode(this.#entries.of(print(entry), () => entry))).join("");
+    return {
+      leads: role === "leader",
+      follows: leader !== undefined,
+      writes: writing.length,
+      applies: queue.length > 0,
+      holds: raft.holdsAppends,
+      term,
+      commit,
+      voted: disk.hardState.term === term && disk.hardState.votedFor !== undefined,
+      conf,
+      base: base.index,
+      log: text((raft as unknown as OpenRaft)._core_raft.log._entries_log),
+      diskBase: disk.base.index,
+      disk: text(disk.entries),
+      applied: machine.applied,
+      state: `${machine.hash} ${print(machine.conf)}`,
+    };
+  }
+
+  #step(world: World, n: number, kind: Kind, arg: number): Step {
+    const { steps } = this.#members.all[world[FIRST + n]!]!;
+    const key = arg * KINDS.length + KINDS.indexOf(kind);
+    let step = steps.get(key);
+    if (step === undefined) {
+      step = this.#run(world[FIRST + n]!, n, kind, arg);
+      steps.set(key, step);
+    }
+    return step;
+  }
+
+  #run(at: number, n: number, kind: Kind, arg: number): Step {
+    const group = this.#group;
+    const { node: old, view } = this.#members.all[at]!;
+    const node = copy(old);
+    const { id } = node;
+    group.nodes.clear();
+    group.nodes.set(id, node);
+    group.network = [];
+    for (const settled of [group.placed, group.dropped, group.reads]) settled.clear();
+    this.#ear.sentNow.length = 0;
+    const out: number[] = [];
+    try {
+      this.#happen(node, kind, arg);
+      if (kind === "receive" || kind === "duplicate") {
+        const { packet, from, ended } = this.#letters.all[arg]!;
+        if (packet.data !== undefined && !ended) out.push(this.#letter(n + 1, from, packet, true));
+      }
+    } catch (error) {
+      return { next: at, out, reads: [], plain: true, broken: (error as Error).message };
+    }
+    for (const { to, message } of this.#ear.sentNow) {
+      if (Number(to) > this.#count) continue;
+      const data = message.kind === "installSnapshot" ? node.disk.state : undefined;
+      const packet = { from: id, to, toIncarnation: 1, fromIncarnation: 1, message, data };
+      out.push(this.#letter(n + 1, Number(to), packet, false));
+    }
+    const next = this.#intern(node);
+    const now = this.#members.all[next]!.view;
+    const reads = [...group.reads].flatMap(([ref, { index }]) => (index === undefined ? [] : [{ ref, index }]));
+    const plain =
+      reads.length === 0 &&
+      (["leads", "term", "commit", "log", "disk", "applied", "state"] as const).every((key) => now[key] === view[key]);
+    return { next, out, reads, plain, broken: undefined };
+  }
+
+  #letter(from: number, to: number, packet: Packet, ended: boolean): number {
+    const all = this.#letters.all;
+    return this.#letters.of(`${from}>${to}${ended}${print(packet.message)}${print(packet.data)}`, () => {
+      return { from, to, link: this.#o.anyOrder === true ? 64 + all.length : from * 8 + to, packet, ended };
+    });
+  }
+
+  #happen(node: SimNode, kind: Kind, arg: number): void {
+    const group = this.#group;
+    const { id } = node;
+    const other = BigInt(arg) as MemberId;
+    switch (kind) {
+      case "campaign":
+        group.act(id, (raft) => raft.campaign());
+        break;
+      case "forget":
+        group.act(id, (raft) => raft.forgetLeader());
+        break;
+      case "tick":
+        group.tick(id);
+        break;
+      case "propose":
+        group.act(id, (raft) => raft.propose([{ ref: arg, data: Uint8Array.of(96 + arg) }]));
+        break;
+      case "read":
+        group.act(id, (raft) => raft.readIndex(arg));
+        break;
+      case "crash":
+        group.crash(id, arg);
+        group.restart(id);
+        break;
+      case "transfer":
+        group.act(id, (raft) => void raft.transferLeader(other));
+        break;
+      case "unreachable":
+        group.act(id, (raft) => raft.unreachable(other));
+        break;
+      case "change":
+        group.act(id, (raft) =>
+          raft.proposeConfChange(90 + arg, { ...this.#o.changes![arg]!, context: new Uint8Array() }),
+        );
+        break;
+      case "release":
+        group.flush(node);
+        group.release(node, 0);
+        break;
+      case "write":
+        group.completeWrite(node);
+        break;
+      case "apply":
+        group.apply(node, 1);
+        break;
+      case "push":
+        group.push(node);
+        break;
+      case "receive":
+      case "duplicate": {
+        const { packet, ended } = this.#letters.all[arg]!;
+        if (ended) {
+          const { message } = packet;
+          if (message.kind === "installSnapshot")
+            group.act(id, (raft) => raft.snapshotSent(packet.to, message.session, "ok"));
+          break;
+        }
+        group.network.push(packet);
+        group.deliver(group.network.length - 1);
+      }
+    }
+    if (this.#o.lateApply !== true) group.apply(node);
+  }
+
+  events(world: World): number[] {
+    const events: number[] = [];
+    const rest = FIRST + this.#count;
+    const views = Array.from({ length: this.#count }, (_, n) => this.#members.all[world[FIRST + n]!]!.view);
+    const add = (kind: Kind, n: number, arg: number): void => {
+      events.push(KINDS.indexOf(kind) + 16 * (n + 8 * arg));
+    };
+    const left = (kind: Limited): boolean => {
+      const at = LIMITED.indexOf(kind);
+      return usedOf(world, at) < this.#limits[at]!;
+    };
+    const { calm = false } = this.#o;
+    const isSlow = (n: number): boolean => ((world[SLOW]! >> n) & 1) === 1;
+    const busy = calm
+      ? views.findIndex(({ writes, applies, holds }, n) => ((writes > 0 || applies) && !isSlow(n)) || holds)
+      : -1;
+    const isQuiet = !calm || (busy < 0 && (world.length === rest || world[rest]! < 0));
+    views.forEach(({ writes, applies, holds }, n) => {
+      if (calm && n !== busy && !isSlow(n)) return;
+      if (writes > 0) add("write", n, 0);
+      if (applies) add("apply", n, 0);
+      if (holds) add("push", n, 0);
+      if (calm && !isSlow(n) && left("delay")) add("delay", n, 0);
+    });
+    for (let at = rest; at < world.length; at++) {
+      const isLate = world[at]! < 0;
+      if ((at > rest && world[at] === world[at - 1]) || (calm && !isLate && (busy >= 0 || at > rest))) continue;
+      const letter = this.#letterAt(world, at);
+      add("receive", letter.to - 1, at);
+      if (calm && !isLate && left("delay")) add("delay", letter.to - 1, at);
+      if (left("duplicate") && letter.packet.data === undefined) add("duplicate", letter.to - 1, at);
+    }
+    if (left("cut")) for (let id = 0; id <= this.#count; id++) if (id !== world[APART]) add("cut", 0, id);
+    const isRestless = (n: number): boolean => this.#o.restless?.includes(n + 1) ?? true;
+    if (left("crash"))
+      views.forEach(({ writes }, n) => {
+        if (isRestless(n)) for (let durable = 0; durable <= writes; durable++) add("crash", n, durable);
+      });
+    const refs = usedOf(world, LIMITED.indexOf("read")) + 1;
+    if (left("read"))
+      views.forEach(({ follows }, n) => {
+        if (follows) add("read", n, refs);
+      });
+    if (!isQuiet) return events;
+    views.forEach(({ leads, applied, base }, n) => {
+      if (left("release") && applied > base) add("release", n, 0);
+      if (!leads) {
+        if (left("campaign") && isRestless(n)) add("campaign", n, 0);
+        return;
+      }
+      if (left("tick")) add("tick", n, 0);
+      if (left("propose")) add("propose", n, usedOf(world, LIMITED.indexOf("propose")) + 1);
+      if (left("change")) for (let i = 0; i < this.#o.changes!.length; i++) add("change", n, i);
+      for (const kind of ["transfer", "unreachable"] as const) {
+        if (left(kind)) for (let id = 1; id <= this.#count; id++) if (id !== n + 1) add(kind, n, id);
+      }
+    });
+    return events;
+  }
+
+  after(world: World, event: number): number[] | undefined {
+    const kind = KINDS[event % 16]!;
+    const n = (event >> 4) % 8;
+    const arg = event >> 7;
+    const rest = FIRST + this.#count;
+    const next = world.slice(0, rest);
+    const at = LIMITED.indexOf(kind as Limited);
+    if (at >= 0) next[USED]! += 1 << (2 * at);
+    if (kind === "cut") {
+      next[APART] = arg;
+      for (let i = rest; i < world.length; i++) {
+        const { from, to } = this.#letterAt(world, i);
+        if (world[i]! < 0 || (from !== arg && to !== arg)) next.push(world[i]!);
+      }
+      return next;
+    }
+    if (kind === "delay") {
+      if (arg === 0) next[SLOW]! |= 1 << n;
+      const letters = world.slice(rest).map((letter, i) => (rest + i === arg ? ~letter : letter));
+      const late = letters.filter((letter) => letter < 0).sort((a, b) => a - b);
+      return [...next, ...letters.filter((letter) => letter >= 0), ...late];
+    }
+    const arrives = kind === "receive" || kind === "duplicate";
+    const step = this.#step(world, n, kind, arrives ? numberOf(world[arg]!) : arg);
+    if (step.broken !== undefined) throw new Error(step.broken);
+    const link = arrives && world[arg]! >= 0 ? this.#letterAt(world, arg).link : -1;
+    for (let i = rest; i < world.length; i++) {
+      const letter = this.#letterAt(world, i);
+      // What was on its way to a process that has ended is lost. What a message on the same connection has overtaken is lost too.
+      if (kind === "crash" && letter.to === n + 1) continue;
+      if (arrives && (i === arg ? kind === "receive" : i < arg && letter.link === link)) continue;
+      next.push(world[i]!);
+    }
+    if (kind === "campaign") {
+      for (let m = 0; m < this.#count; m++) if (m !== n) next[FIRST + m] = this.#step(world, m, "forget", 0).next;
+    }
+    const isIdle = step.next === world[FIRST + n] && step.out.length === 0 && step.reads.length === 0;
+    if (isIdle && !arrives && kind !== "read" && kind !== "crash") return undefined;
+    this.#apply(world, next, n, step, kind, arg);
+    return next;
+  }
+
+  #apply(world: World, next: number[], n: number, step: Step, kind: Kind, arg: number): void {
+    if (step.broken !== undefined) throw new Error(step.broken);
+    next[FIRST + n] = step.next;
+    const { writes, applies } = this.#members.all[step.next]!.view;
+    if (writes === 0 && !applies) next[SLOW]! &= ~(1 << n);
+    for (const letter of step.out) this.#send(next, letter);
+    if (step.plain && kind !== "read") return;
+    const before = this.#members.all[world[FIRST + n]!]!.view;
+    next[PAST] = this.#judge(next, n, before, kind === "crash", kind === "read" ? arg : 0, step.reads);
+  }
+
+  /** Adds a message behind those of its connection. Connections are sorted, so that equal worlds look equal. */
+  #send(world: number[], number: number): void {
+    const { from, to, link } = this.#letters.all[number]!;
+    if (from === world[APART] || to === world[APART]) return;
+    let at = world.length;
+    for (; at > FIRST + this.#count; at--) {
+      const before = world[at - 1]!;
+      if (before >= 0 && this.#letters.all[before]!.link <= link) break;
+      world[at] = before;
+    }
+    world[at] = number;
+  }
+
+  #letterAt(world: World, at: number): Letter {
+    return this.#letters.all[numberOf(world[at]!)]!;
+  }
+
+  #termOf(log: string, at: number): number {
+    return this.#entries.all[log.charCodeAt(at)]!.term;
+  }
+
+  /** Compares the member that has changed with the others and with the past. Returns the new past. */
+  #judge(world: World, n: number, before: View, restarted: boolean, read: number, reads: Step["reads"]): number {
+    const views = Array.from({ length: this.#count }, (_, i) => this.#members.all[world[FIRST + i]!]!.view);
+    const now = views[n]!;
+    const id = n + 1;
+    let { led, committed, committedIn, states, floors } = this.#pasts.all[world[PAST]!]!;
+    /** The entries of a log from index 2 on. Those below its base are committed, and the state machine has them. */
+    const whole = (base: number, log: string): string =>
+      base === 0 ? "" : `${committed.slice(0, base - 1).padEnd(base - 1, "\0")}${log}`;
+    const mine = whole(now.base, now.log);
+    if (now.log !== before.log) {
+      for (const other of views) {
+        const theirs = whole(other.base, other.log);
+        let i = Math.min(mine.length, theirs.length);
+        while (i > 0 && this.#termOf(mine, i - 1) !== this.#termOf(theirs, i - 1)) i--;
+        if (mine.slice(0, i) !== theirs.slice(0, i)) throw new Error(`O2: two logs agree at ${i + 1}, but not before`);
+      }
+    }
+    if (now.leads && !(before.leads && before.term === now.term)) {
+      if (led & (1 << now.term)) throw new Error(`O1: term ${now.term} gets a second leader`);
+      if (!now.voted) throw new Error(`O6: n${id} leads term ${now.term} on a vote in memory`);
+      led |= 1 << now.term;
+      for (let i = 0; i < committed.length; i++) {
+        if (committedIn.charCodeAt(i) < now.term && mine[i] !== committed[i])
+          throw new Error(`O3: n${id} leads term ${now.term} without the committed entry ${i + 2}`);
+      }
+    }
+    if (now.commit < before.commit && !restarted) throw new Error(`O7: n${id} takes back its commit index`);
+    const known = mine.slice(0, Math.max(0, now.commit - 1));
+    if (!committed.startsWith(known) && !known.startsWith(committed))
+      throw new Error(`O4: n${id} commits another history up to ${now.commit}`);
+    const kept = ({ diskBase, disk }: View): number => {
+      const log = whole(diskBase, disk);
+      let i = 0;
+      while (i < committed.length && log[i] === committed[i]) i++;
+      return i;
+    };
+    if (now.disk !== before.disk && kept(now) < kept(before))
+      throw new Error(`O7: n${id} removes a committed entry from its disk`);
+    if (known.length > committed.length) {
+      committedIn += String.fromCharCode(now.term).repeat(known.length - committed.length);
+      committed = known;
+      // The configuration may have changed in the same step, before or after the entry was committed.
+      const holds = (voter: MemberId): boolean => kept(views[Number(voter) - 1]!) === committed.length;
+      const isDurable = ({ conf }: View): boolean =>
+        [conf.voters, conf.votersOutgoing].every(
+          (half) => half.length === 0 || half.filter(holds).length >= majority(half.length),
+        );
+      if (!isDurable(before) && !isDurable(now))
+        throw new Error(`O5: entry ${now.commit} is committed, and no quorum has it on disk`);
+    }
+    if (now.applied > 1 && now.applied !== before.applied) {
+      const state = states[now.applied];
+      if (state === undefined) {
+        const longer = [...states];
+        longer[now.applied] = now.state;
+        states = longer;
+      } else if (state !== now.state) throw new Error(`O13: n${id} has another state at ${now.applied}`);
+    }
+    if (read > 0) floors = [...floors, Math.max(...views.map(({ commit }) => commit))];
+    for (const { ref, index } of reads) {
+      if (index < floors[ref - 1]!)
+        throw new Error(`O9: a read is served at ${index}, and ${floors[ref - 1]} was committed before it`);
+    }
+    const past = this.#pasts.all[world[PAST]!]!;
+    const isSame = led === past.led && committed === past.committed && states === past.states && floors === past.floors;
+    return isSame ? world[PAST]! : this.#past({ led, committed, committedIn, states, floors });
+  }
+
+  tell(world: World, event: number): string {
+    const kind = KINDS[event % 16]!;
+    const n = (event >> 4) % 8;
+    const arg = event >> 7;
+    if (kind === "cut") return arg === 0 ? "all are connected again" : `n${arg} is cut off`;
+    const arrives = kind === "receive" || kind === "duplicate";
+    const letter = arrives || (kind === "delay" && arg > 0) ? this.#letterAt(world, arg) : undefined;
+    if (kind === "delay") {
+      const what = letter === undefined ? "its write" : `from n${letter.from}: ${printMessage(letter.packet.message)}`;
+      return `n${n + 1} later ${what}`;
+    }
+    const what =
+      letter === undefined
+        ? `${kind}${arg === 0 ? "" : ` ${arg}`}`
+        : `${kind}s from n${letter.from}: ${letter.ended ? "the snapshot has arrived" : printMessage(letter.packet.message)}`;
+    const step = this.#step(world, n, kind, arrives ? numberOf(world[arg]!) : arg);
+    if (step.broken !== undefined) return `n${n + 1} ${what} => ${step.broken}`;
+    const { node, view } = this.#members.all[step.next]!;
+    const { role } = node.raft.status();
+    const terms = [...view.log].map((_, i) => this.#termOf(view.log, i));
+    return `n${n + 1} ${what} => ${role} of ${view.term}, log ${terms.join(" ")}, commit ${view.commit}${view.writes > 0 ? ", writing" : ""}`;
+  }
+}

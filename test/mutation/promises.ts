@@ -1,0 +1,45 @@
+/** Rules of the Raft core by id, as promises: docs/internals/spec/raft-notes.md, sections 4 and 13. Then the promises of the small cases. */
+const RULES: Readonly<Record<string, string>> = {
+  O1: "one leader a term",
+  O2: "logs agree",
+  O3: "a leader has every committed entry",
+  O4: "one history is applied",
+  O5: "committed is durable on a quorum",
+  O6: "promises are durable before they leave",
+  O7: "what is committed stays",
+  O8: "configurations follow from each other",
+  O9: "reads see what was committed before",
+  O11: "a healed group converges",
+  O13: "equal index, equal state",
+  U3: "a refused proposal is never executed",
+  U4: "every proposal is answered",
+  U5: "no proposal is executed twice",
+  U6: "every read is answered",
+  W10: "nothing is applied before it is durable here",
+  "once-applied": "a write is applied at most once",
+  "once-ok": "a write that succeeded is applied",
+  "once-rejected": "a write that was rejected is never applied",
+  "lock-holder": "one program at a time has the lock",
+  "lock-token": "each holder of a lock has a higher token than all before",
+  "lock-free": "nobody waits for a lock that nobody needs",
+  "lock-outcome": "a call that changed nothing leaves no key behind",
+  "start-forgot": "a member that has lost its data does not take part",
+  "start-lost": "a cluster begins only once",
+  "start-refused": "a member that never had data may take part",
+  "once-equal": "members that applied the same entries are equal",
+  "lease-early": "a lease lives for its whole time after a renewal",
+  "lease-stays": "a lease that nobody renews ends",
+  "lease-keys": "the keys of a lease live as long as the lease",
+};
+
+/** The rule that an error of the core's harness names, with what it promises; `undefined` for any other error. */
+export function promiseOf(error: unknown): { readonly promise: string; readonly message: string } | undefined {
+  const message = error instanceof Error ? error.message : String(error);
+  if (message.includes("the group never comes to rest")) return { promise: `O11: ${RULES.O11}`, message };
+  const rule = /^([A-Z]{1,2}\d+|(?:kv|lease|lock|once|start)-[a-z]+)\b/.exec(
+    message.replace(/^.*an invariant was broken: /s, ""),
+  )?.[1];
+  if (rule === undefined) return undefined;
+  const name = RULES[rule];
+  return { promise: name === undefined ? `invariant ${rule}` : `${rule}: ${name}`, message };
+}

@@ -1,0 +1,49 @@
+/** The table of planted bugs still fits the source, and the runner finds one that it must find. */
+import { spawnSync } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { describe, expect, test } from "vitest";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import { plant, readSources } from "../support/mutate.ts";
+import { promiseOf } from "./promises.ts";
+import { MUTANTS } from "./table.ts";
+
+const root = fileURLToPath(new URL("../..", import.meta.url));
+const sources = readSources(root);
+
+describe("MUTANTS", () => {
+  test.each(MUTANTS)("$id applies: $what", (mutant) => {
+    expect(plant(mutant, sources).size).toBeGreaterThan(0);
+  });
+
+  test("has at least 40 bugs, 20 of the catalogue among them, and each id once", () => {
+    expect(MUTANTS.length).toBeGreaterThanOrEqual(40);
+    expect(new Set(MUTANTS.map(({ id }) => id)).size).toBe(MUTANTS.length);
+    const catalogue = new Set(MUTANTS.flatMap((mutant) => mutant.catalogue ?? []));
+    expect(catalogue.size).toBeGreaterThanOrEqual(20);
+    for (const id of ["B01", "B04", "B09", "B12", "B17", "B20", "B21", "B25", "B43", "B45", "B49", "B51"]) {
+      expect(catalogue, id).toContain(id);
+    }
+  });
+
+  test("a row that no longer fits is an error", () => {
+    const [row] = MUTANTS;
+    const edit = { ...row!.edits[0]!, find: "this stands nowhere" };
+    expect(() => plant({ ...row!, edits: [edit] }, sources)).toThrow("stands 0 times");
+  });
+});
+
+describe("promiseOf", () => {
+  test("names the promise of a rule, and takes nothing else for one", () => {
+    expect(promiseOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
+    expect(promiseOf("n1 stopped: INTERNAL quorate: an invariant was broken: V3: falls")?.promise).toBe("invariant V3");
+    expect(promiseOf(new TypeError("x is not a function"))).toBeUndefined();
+  });
+});
+
+test("npm run test:mutation finds a planted bug and names the promise", () => {
+  const args = [...RUN_TS, "test/mutation/main.ts", "--only", "w-ack-before-write", "--no-baseline", "--json"];
+  const done = spawnSync(process.execPath, args, { cwd: root, encoding: "utf8" });
+  expect(done.status, done.stderr).toBe(0);
+  const { rows } = JSON.parse(done.stdout) as { rows: { id: string; promise: string }[] };
+  expect(rows).toMatchObject([{ id: "w-ack-before-write", promise: "O6: promises are durable before they leave" }]);
+});

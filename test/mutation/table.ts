@@ -1,0 +1,1250 @@
+/**
+ * Bugs to plant, one at a time, and where each must be found. An edit names a function and replaces the smallest expression
+ * that makes the bug, so a file may move and its functions may be put in another order. An edit that no longer fits is an
+ * error. `npm run test:mutation` runs them all. Append rows; ids stay.
+ */
+import type { FaultKind } from "../../src/testing/index.ts";
+import type { SimOptions } from "../robustness/simulation/simulate.ts";
+import type { Edit, Mutation } from "../support/mutate.ts";
+import type { PropertyName } from "../unit/concurrency/properties/run.ts";
+import type { Probe } from "./probe.ts";
+
+export interface Mutant extends Mutation {
+  /** Ids of the catalogue of real bugs (docs/internals/spec/raft-notes.md, section 14) that this one is an instance of. */
+  readonly catalogue?: readonly string[];
+  readonly what: string;
+  readonly probe: Probe;
+}
+
+const CORE: Probe = { kind: "core", seeds: 600 };
+const core = (id: string, what: string, catalogue: readonly string[], ...edits: Edit[]): Mutant => ({
+  id,
+  what,
+  catalogue,
+  edits,
+  probe: CORE,
+});
+
+/** A small case of the Raft core (test/model-check) finds it: every order of events. */
+const small = (name: string, mutant: Mutant): Mutant => ({
+  ...mutant,
+  probe: { kind: "small", cases: [`raft/${name}`] },
+});
+
+/** Where a bug needs an exchange that chance hardly ever draws. */
+const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
+  ...mutant,
+  probe: { kind: "rule", file: `test/unit/raft/${file}.test.ts`, name },
+});
+
+const property = (name: PropertyName, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  id,
+  what,
+  edits,
+  probe: { kind: "property", name },
+});
+
+const CRASHES: readonly FaultKind[] = ["kill", "power cut", "power cut of all", "torn batch", "kill of several"];
+const PARTED: readonly FaultKind[] = ["partition", "one-way partition", "pause", "kill", "leadership transfer"];
+
+const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
+  kind: "sim",
+  seeds: Array.from({ length: seeds }, (_, i) => i + 1),
+  options: { nodes: 3, ...options },
+});
+
+// The ledger would make good what these bugs do to a write: so their clients' writes bear no numbers.
+const PLAIN = { seconds: 20, exactlyOnce: false } as const;
+const KV = sim(10, { ...PLAIN, faults: PARTED });
+const KV_QUIET = sim(2, { ...PLAIN, seconds: 8, faults: [] });
+const KV_CRASH = sim(10, { seconds: 20, faults: CRASHES, server: { flushIntervalMs: 50, trailingEntries: 20 } });
+const KV_LOSSY = sim(10, { ...PLAIN, faults: ["loss", "duplication", "reordering", "slow links", "kill"] });
+const LEASES = sim(10, { seconds: 25, workload: "leases", faults: PARTED });
+const LEASES_QUIET = sim(3, { seconds: 15, workload: "leases", faults: [] });
+const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES });
+/** A holder must ask a leader just before it wakes, and then look at the right moment: some of these seeds have it. */
+const SLEEPERS: Probe = {
+  kind: "sim",
+  seeds: [94, 58, 123, ...Array.from({ length: 150 }, (_, i) => i + 1)],
+  options: { nodes: 3, seconds: 60, workload: "leases", clients: 10, faults: ["sleeping leader"], meanPauseMs: 1_000 },
+};
+const WATCHES = sim(8, { seconds: 20, workload: "watches", faults: ["kill", "partition", "compaction"] });
+const WATCHES_QUIET = sim(3, {
+  seconds: 15,
+  workload: "watches",
+  faults: ["compaction"],
+  server: { watchProgressIntervalMs: 300 },
+});
+const ELECTION_SERVICE = sim(3, { seconds: 15, workload: "election-service", faults: [] });
+const LOCK_SERVICE = sim(3, { seconds: 15, workload: "lock-service", faults: [] });
+const LOCKS: Probe = {
+  kind: "small",
+  cases: [
+    "lock-queue/give-up",
+    "lock-queue/cut-off",
+    "lock-queue/shared-lease",
+    "lock-queue/try",
+    "lock-queue/two-members",
+  ],
+};
+const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
+const ONCE: Probe = {
+  kind: "small",
+  cases: ["repeat", "forget", "elect", "restart", "snapshot"].map((name) => `client-sessions/${name}`),
+};
+const LEASE: Probe = { kind: "small", cases: ["leases/renew", "leases/elect", "leases/restart"] };
+const RIGHTS = sim(3, { seconds: 12, workload: "rights", faults: [] });
+/** Members that were cut off get snapshots that are compacted beyond what their watchers have seen. */
+const WATCHES_COMPACTED = sim(10, {
+  seconds: 30,
+  workload: "watches",
+  faults: ["partition", "pause", "compaction"],
+  server: { trailingEntries: 1, flushIntervalMs: 50 },
+});
+const WATCHES_SNAPSHOT = sim(10, {
+  seconds: 30,
+  workload: "watches",
+  faults: ["partition", "pause"],
+  server: { trailingEntries: 1, flushIntervalMs: 50 },
+});
+
+export const MUTANTS: readonly Mutant[] = [
+  rule(
+    core("a5-ack-last-index", "acknowledges its last entry instead of what the append proved", ["B20"], {
+      in: "handleAppend",
+      find: "session, proven",
+      replace: "session, log.lastIndex",
+    }),
+    "replication",
+    "A4, A5: an empty append",
+  ),
+  rule(
+    core("a6-clamp-by-last", "commits up to its last entry instead of what the append proved", ["B20"], {
+      in: "handleAppend",
+      find: "message.commit, proven",
+      replace: "message.commit, log.lastIndex",
+    }),
+    "replication",
+    "B20",
+  ),
+  core(
+    "a8-stale-rejections",
+    "acts on rejections that are late",
+    ["B24"],
+    { in: "handleRejection", find: "rejected !== peer.next - 1", replace: "rejected < 0" },
+    { in: "handleRejection", find: "Math.min(rejected, floor + 1)", replace: "rejected + 1" },
+  ),
+  rule(
+    core("a12-ignore-sessions", "counts acknowledgements of a member that was removed since", ["B24"], {
+      in: "handleAppendResponse",
+      find: "message.session < peer.session || message.session > core.lastSession",
+      replace: "message.session < 0",
+    }),
+    "replication",
+    "B24, A12",
+  ),
+  rule(
+    core("a13-commit-older-term", "commits entries of older terms by counting", [], {
+      in: "maybeCommit",
+      find: "|| core.log.termAt(index) !== core.term",
+      replace: "",
+    }),
+    "replication",
+    "A13: entries of older terms",
+  ),
+  core(
+    "a15-count-unsynced-self",
+    "the leader counts its own copy before it is durable",
+    ["B09"],
+    { in: "ownProgress", find: "core.writes.durableIndex < self.match", replace: "false" },
+    { in: "ownProgress", find: "self.match = core.writes.durableIndex", replace: "self.match = core.log.lastIndex" },
+    { in: "sendAppends", find: "core.sendDue = false;", replace: "core.sendDue = false; ownProgress(core);" },
+    { in: "CoreState.checkPointers", find: "match > writes.durableIndex", replace: "false" },
+  ),
+  core("e5-no-log-check", "votes for a candidate whose log is behind", [], {
+    in: "decideVote",
+    find: "compareEntryIds(request.last, voter.last) < 0",
+    replace: "request.term < 0",
+  }),
+  core(
+    "e6-lead-on-undurable-vote",
+    "leads on the grants of others before its own vote is durable",
+    ["B01"],
+    { in: "maybeWin", find: "core.writes.voteDurable(core.term, core.id)", replace: "true" },
+    { in: "becomeLeader", find: "!core.writes.voteDurable(core.term, core.id)", replace: "false" },
+  ),
+  rule(
+    core("e14-early-vote-request", "asks for votes before its log and its term are on disk", ["B54"], {
+      in: "requestVotes",
+      find: "core.sendAfter(id, message)",
+      replace: "core.send(id, message)",
+    }),
+    "election",
+    "E14",
+  ),
+  small(
+    "overtaking",
+    core(
+      "a3-cut-always",
+      "cuts the log at the first entry of each append",
+      [],
+      { in: "handleAppend", find: "log.matching(entries)", replace: "0" },
+      { in: "CoreState.truncateFrom", find: "if (index <= this.commit)", replace: "if (index < 0)" },
+    ),
+  ),
+  small(
+    "heartbeats",
+    core(
+      "a14-heartbeat-commit",
+      "a heartbeat names a commit index that the member may have other entries at",
+      [],
+      { in: "sendHeartbeat", find: "Math.min(peer.match, core.commit)", replace: "core.commit" },
+      { in: "handleHeartbeat", find: "message.commit", replace: "Math.min(message.commit, core.log.lastIndex)" },
+    ),
+  ),
+  small(
+    "restart",
+    core(
+      "e5-two-votes",
+      "votes for two candidates in one term",
+      [],
+      { in: "decideVote", find: "!repeated && !free", replace: "request.term < 0" },
+      { in: "handleVoteRequest", find: "core.votedFor !== undefined && core.votedFor !== from", replace: "false" },
+    ),
+  ),
+  small(
+    "elections",
+    core("e5-longest-log", "votes for the longer log, and not for the newer one", [], {
+      in: "decideVote",
+      find: "compareEntryIds(request.last, voter.last)",
+      replace: "request.last.index - voter.last.index",
+    }),
+  ),
+  small(
+    "reads",
+    core("e7-pre-votes-elect", "counts pre-votes as votes", [], {
+      in: "becomeCandidate",
+      find: "core.tally.clear();",
+      replace: "",
+    }),
+  ),
+  small(
+    "replacement",
+    core("m1-no-joint-phase", "changes two voters at once", ["B27"], {
+      in: "changeConf",
+      find: 'change.transition === "auto" && votersChanged(conf, simple) <= 1',
+      replace: "votersChanged(conf, simple) <= 2",
+    }),
+  ),
+  small(
+    "elections",
+    core("m13-hint-without-term", "takes a hint about a committed entry for its own entry of another term", [], {
+      in: "takeCommitHint",
+      find: "core.log.termAt(message.commit) !== message.commitTerm",
+      replace: "core.log.termAt(message.commit) === undefined",
+    }),
+  ),
+  small(
+    "reads",
+    core("r2-read-without-quorum", "a leader answers reads before a quorum has answered it", ["B03"], {
+      in: "confirmReads",
+      find: "quorumReached(core.peers, (peer) => peer.readAck)",
+      replace: "core.reads.newest",
+    }),
+  ),
+  small(
+    "last-member",
+    core("t6-heed-old-leader", "takes appends of an older term", [], {
+      in: "Raft.#meetTerm",
+      find: 'return kind === "requestPreVote";',
+      replace: 'return kind === "requestPreVote" || kind === "append";',
+    }),
+  ),
+  small(
+    "first-election",
+    core("w2-forget-vote", "writes its term without its vote", ["B12"], {
+      in: "Raft.takePersist",
+      find: "votedFor: core.votedFor",
+      replace: "votedFor: undefined",
+    }),
+  ),
+  core("e9-clear-vote", "a step-down within a term forgets the vote", ["B14", "B13"], {
+    in: "becomeFollower",
+    find: "if (term > core.term)",
+    replace: "core.votedFor = undefined; if (term > core.term)",
+  }),
+  core("f2-stuck-window", "a full window is never asked about", ["B40"], {
+    in: "sendTo",
+    find: "(peer.force || (tell && !waits))",
+    replace: "tell && !waits",
+  }),
+  core("f3-stuck-probe", "a heartbeat's answer does not resume a paused probe", ["B40"], {
+    in: "handleHeartbeatResponse",
+    find: "peer.paused = false;",
+    replace: "",
+  }),
+  core(
+    "m3-one-half",
+    "a joint configuration decides with the incoming half alone",
+    ["B27"],
+    { in: "quorumReached", find: "of HALVES", replace: 'of ["isVoter"] as const' },
+    { in: "voteResult", find: "half(conf.votersOutgoing", replace: "half([]" },
+  ),
+  rule(
+    core("m4-no-barrier", "proposes a change while another is not applied", ["B28"], {
+      in: "proposeConfChange",
+      find: "core.applied < core.pendingConfIndex || core.commitTerm !== core.term",
+      replace: "false",
+    }),
+    "reconfigure",
+    "M4, B28",
+  ),
+  core("m5-no-auto-leave", "nobody leaves the joint phase", [], {
+    in: "maybeLeaveJoint",
+    find: "core.applied < core.pendingConfIndex",
+    replace: "core.applied >= 0",
+  }),
+  rule(
+    core(
+      "m9-campaign-unapplied",
+      "campaigns with a committed change unapplied",
+      ["B25"],
+      { in: "promotable", find: "!confChangePending(core)", replace: "true" },
+      { in: "takeCommitHint", find: "confChangePending(core)", replace: "false" },
+    ),
+    "reconfigure",
+    "M9, B25",
+  ),
+  core("n9-keep-old-tail", "a snapshot lets what was durable of the old log stand", ["B21"], {
+    in: "handleInstall",
+    find: "core.writes.clip(index - 1);",
+    replace: "",
+  }),
+  core("q4-applied-jumps", "the apply cursor follows the commit instead of what was handed out", ["B19"], {
+    in: "Raft.#takeCommitted",
+    find: "core.applyBytes + bytes > bytesMax) break;",
+    replace: "core.applyBytes + bytes > bytesMax) { core.handedOut = limit as LogIndex; break; }",
+  }),
+  core("r1-read-before-own-commit", "a new leader answers reads before it has committed in its term", ["B47"], {
+    in: "acceptRead",
+    find: "ownTermCommitted(core) ?",
+    replace: "true ?",
+  }),
+  core(
+    "r4-any-heartbeat-confirms",
+    "an answer to an earlier heartbeat confirms a read",
+    ["B08"],
+    { in: "handleHeartbeatResponse", find: "message.readRound > peer.readAck", replace: "true" },
+    {
+      in: "handleHeartbeatResponse",
+      find: "peer.readAck = message.readRound",
+      replace: "peer.readAck = core.reads.newest",
+    },
+  ),
+  {
+    ...core("r6-answers-alone", "a leader without a quorum answers reads alone", ["B02", "B03"], {
+      in: "answersAlone",
+      find: "!isJoint(conf) && conf.voters.length === 1 && conf.voters[0] === core.id",
+      replace: "(isJoint(conf) || conf.voters.length <= 2)",
+    }),
+    probe: { kind: "core", seeds: 600, first: 601 },
+  },
+  core(
+    "t4-ignore-refusal-term",
+    "the term of a refused pre-vote is ignored",
+    ["B31"],
+    { in: "Raft.#meetTerm", find: "&& message.granted", replace: "" },
+    { in: "Raft.#meetTerm", find: "answerStaleLeader(core, from)", replace: "{}" },
+  ),
+  core(
+    "u2-leak",
+    "bytes of applied entries go on counting against the bound",
+    ["B41"],
+    { in: "Raft.applied", find: "-= entry.data.length", replace: "-= entry.data.length >> 1" },
+    { in: "CoreState.checkPointers", find: "applied === log.lastIndex", replace: "false" },
+  ),
+  rule(
+    core(
+      "v10-keep-withdrawn-acks",
+      "an acknowledgement outlives the entries that it was for",
+      [],
+      { in: "CoreState.withdrawAcks", find: "this.messagesAfter.length === 0", replace: "from >= 0" },
+      { in: "CoreState.checkPromises", find: "message.index <= last", replace: "last >= 0" },
+    ),
+    "replication",
+    "V10: an acknowledgement of entries",
+  ),
+  core("w-ack-before-write", "promises leave without waiting for the disk", ["B10", "B11"], {
+    in: "CoreState.sendAfter",
+    find: "messagesAfter",
+    replace: "messages",
+  }),
+  core("w5-no-clip", "a completed write vouches for entries that took the place of its own", ["B17"], {
+    in: "Writes.clip",
+    find: "write.last = last",
+    replace: "{}",
+  }),
+  core(
+    "w10-apply-undurable",
+    "applies what its own disk does not hold yet",
+    ["B09"],
+    { in: "Raft.#takeCommitted", find: "core.writes.durableIndex", replace: "core.log.lastIndex" },
+    { in: "CoreState.checkPointers", find: "handedOut > writes.durableIndex", replace: "false" },
+  ),
+  {
+    id: "r3-position-reused",
+    catalogue: ["B04"],
+    what: "a later read round has the position of an earlier one, whose echoes confirm it",
+    edits: [{ in: "ReadRounds.begin", find: "this.newest += 1", replace: "if (this.newest === 0) this.newest = 1" }],
+    probe: CORE,
+  },
+  {
+    id: "w2-term-without-vote",
+    catalogue: ["B12"],
+    what: "a new term is written together with the candidate of an older one",
+    edits: [
+      {
+        in: "Raft.takePersist",
+        find: "votedFor: core.votedFor",
+        replace: "votedFor: (this.#lastVote = core.votedFor ?? this.#lastVote)",
+      },
+      {
+        in: "Raft.#takeCommitted",
+        find: "#takeCommitted",
+        replace: "#lastVote: MemberId | undefined;\n\n  #takeCommitted",
+      },
+    ],
+    probe: CORE,
+  },
+  {
+    id: "s-index-in-its-own-batch",
+    catalogue: ["B45"],
+    what: "the applied index is written in a batch of its own, behind the data",
+    edits: [
+      {
+        in: "StateBackend.#flush",
+        find: "encodeMeta(meta, this.#checksum)",
+        replace: "encodeMeta({ ...meta, index: this.#meta.index, term: this.#meta.term }, this.#checksum)",
+      },
+      {
+        in: "StateBackend.#flush",
+        find: "this.#meta = meta;",
+        replace:
+          'await this.#database.batch([{ kind: "put", key: META_KEY, value: encodeMeta(meta, this.#checksum) }], { sync: false });\n    this.#meta = meta;',
+      },
+    ],
+    probe: KV_CRASH,
+  },
+  {
+    id: "s-snapshot-forgets-a-failed-batch",
+    what: "a received snapshot goes on behind a batch that could not be written",
+    edits: [{ in: "SnapshotReceiver.#write", find: "await this.#writing;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/failed-writes.test.ts", name: "whichever of them fails" },
+  },
+  {
+    id: "d-acknowledge-before-write",
+    catalogue: ["B10", "B09"],
+    what: "the driver reports a batch as durable before it is written",
+    edits: [
+      {
+        in: "Driver.#persist",
+        find: "raft.persisted(batch.seq);",
+        replace: "if (batch.install !== undefined) raft.persisted(batch.seq);",
+      },
+      {
+        in: "Driver.#persist",
+        find: "this.#send(batch.messagesAfter);",
+        replace: "if (batch.install !== undefined) this.#send(batch.messagesAfter);",
+      },
+      {
+        in: "Driver.#persist",
+        find: "await wal.append(",
+        replace:
+          "if (batch !== undefined && batch.install === undefined) {\n          raft.persisted(batch.seq);\n          this.#send(batch.messagesAfter);\n          await new Promise<void>((resolve) => clock.after(30, resolve));\n        }\n        await wal.append(",
+      },
+    ],
+    probe: KV_CRASH,
+  },
+  {
+    id: "p-read-before-applied",
+    what: "a confirmed read is answered before this member has applied up to its index",
+    edits: [{ in: "Reads.confirmed", find: "index <= applied", replace: "index + applied >= 0" }],
+    probe: sim(60, { ...PLAIN, faults: PARTED }),
+  },
+  {
+    id: "p-read-without-proof",
+    catalogue: ["B08"],
+    what: "linearizable reads are answered like serializable ones",
+    edits: [
+      { in: "kvHandlers", find: "request.serializable ||", replace: "!request.countOnly ||" },
+      {
+        in: "kvHandlers",
+        find: "if (!request.serializable) await replica.linearizable(call.deadline); const one",
+        replace: "if (request.countOnly) await replica.linearizable(call.deadline); const one",
+      },
+    ],
+    // Which seeds show it changes with every version.
+    probe: sim(20, { ...PLAIN, faults: PARTED }),
+  },
+  {
+    id: "p-forwarded-is-rejected",
+    catalogue: ["B42"],
+    what: "a proposal that was forwarded to a leader that is gone is called rejected",
+    edits: [{ in: "Proposals.newTermApplied", find: '"unknown"', replace: '"rejected"' }],
+    // In a simulation the message must linger and reach somebody who leads meanwhile: chance misses that in some versions.
+    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "handed to another member's log" },
+  },
+  {
+    id: "p-time-out-is-rejected",
+    catalogue: ["B42"],
+    what: "a proposal that ran out of time is called rejected, though it was handed over",
+    edits: [{ in: "Proposals.expire", find: '"unknown"', replace: '"rejected"' }],
+    // In a simulation it must be applied in time for a reader to see it: seeds that show that change with every version.
+    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "may be applied after its deadline" },
+  },
+  {
+    id: "c-retries-unknown-writes",
+    catalogue: ["B43"],
+    what: "the client sends a write again whose outcome is unknown",
+    edits: [{ in: "mayRetry", find: 'error.outcome !== "rejected"', replace: 'error.outcome === "applied"' }],
+    probe: KV,
+  },
+  {
+    id: "k-create-revision-survives",
+    what: "a key that is put again after its deletion keeps nothing of its new creation",
+    edits: [{ in: "Store.put", find: "createRevision: live", replace: "createRevision: newest >= 0" }],
+    probe: KV_QUIET,
+  },
+  {
+    id: "k-deletes-the-deleted",
+    what: "deleting what is deleted counts, and makes a revision",
+    edits: [{ in: "Store.deleteRange", find: "!keys.isLive(key)", replace: "false" }],
+    probe: KV_QUIET,
+  },
+  {
+    id: "k-absent-compares-never",
+    what: "a comparison with a key that does not exist never holds, not even with 0",
+    edits: [{ in: "holds", find: 'compare.target !== "value"', replace: "false" }],
+    probe: KV_QUIET,
+  },
+  {
+    id: "k-old-revision-visible",
+    what: "a read sees a change of the revision after the one it reads at",
+    edits: [
+      {
+        in: "KeyIndex.findRecord",
+        find: "this.mainOf(key, middle) <= at",
+        replace: "this.mainOf(key, middle) <= at + 1",
+      },
+    ],
+    probe: WATCHES_QUIET,
+  },
+  {
+    id: "k-table-forgets",
+    what: "a key is not found any more once the table of keys has grown",
+    edits: [{ in: "KeyIndex.#addBucket", find: "key = next;", replace: "key = NO_KEY;" }],
+    // A simulation has few keys, and often no two of them in one bucket.
+    probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "holds thousands of keys" },
+  },
+  {
+    id: "k-watch-misses-a-delete",
+    catalogue: ["B52"],
+    what: "a compaction at the revision of a delete drops it, though a watch may still begin there",
+    edits: [{ in: "KeyIndex.firstKept", find: "this.mainOf(key, record) < at", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "a compaction at 7 keeps" },
+  },
+  {
+    id: "k-range-ends-early",
+    what: "a range leaves out the last leaf of keys",
+    edits: [{ in: "KeyOrder.#gather", find: "i <= to", replace: "i < to" }],
+    probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "holds thousands of keys" },
+  },
+  {
+    id: "s-needed-segment-removed",
+    what: "a segment of the log is removed although its last record is still needed",
+    edits: [{ in: "Segments.mayRelease", find: ".last < oldest", replace: ".last <= oldest" }],
+    probe: { kind: "rule", file: "test/unit/storage/segment-order.test.ts", name: "more than ten segments" },
+  },
+  {
+    id: "s-segments-by-name",
+    what: "the tenth segment is read before the second",
+    edits: [{ in: "openSegments", find: "names.sort((a, b) => b - a)", replace: "names.sort().reverse()" }],
+    probe: { kind: "rule", file: "test/unit/storage/segment-order.test.ts", name: "more than ten segments" },
+  },
+  {
+    id: "s-dropped-comes-back",
+    what: "a run is read without its note, and a restart finds revisions again that a compaction dropped",
+    edits: [{ in: "Unpacker.take", find: "(dropped !== undefined && isSet(dropped, place))", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "what is packed is found" },
+  },
+  {
+    id: "s-run-out-of-step",
+    what: "a run that is written again leaves no place for what was dropped, so those behind it answer for each other",
+    edits: [{ in: "Block.rewritten", find: "put32(record, to, GONE);\n        to += RECORD_CRC_BYTES;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "golden bytes" },
+  },
+  {
+    id: "s-note-outlives-its-run",
+    what: "the sums of the state lose the note of a run, and the next start calls the state damaged",
+    edits: [
+      {
+        in: "StateBackend.#thin",
+        find: "if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);",
+        replace: "",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "a state drops the revisions of a run" },
+  },
+  {
+    id: "s-values-go-uncounted",
+    what: "a start removes a segment of the log before it has counted the values in it that are in use",
+    edits: [{ in: "Values.released", find: "this.#isCounted && segment.last < 0", replace: "segment.last < 0" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "are counted before" },
+  },
+  {
+    id: "s-segment-goes-before-the-flush",
+    what: "a segment is removed while the flush that moves its values is not on the disk yet",
+    edits: [{ in: "StateBackend.sweep", find: "this.#flushing !== undefined ||", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "survive a crash" },
+  },
+  {
+    id: "s-segment-goes-under-a-snapshot",
+    what: "a segment is removed although an open snapshot refers to it",
+    edits: [{ in: "StateBackend.sweep", find: "|| this.#readers > 0", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a snapshot has them all" },
+  },
+  {
+    id: "s-dead-value-moves",
+    what: "values that were dropped move with the others, and their space never comes back",
+    edits: [{ in: "StateBackend.#move", find: "|| block.isDropped(place)", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "dead ones take no more space" },
+  },
+  {
+    id: "s-value-moves-twice",
+    what: "a value that has moved moves again with its neighbours, and is written over and over",
+    edits: [{ in: "StateBackend.#move", find: "pointerIn(record).segment === from.name", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a quarter as often" },
+  },
+  {
+    id: "s-moved-value-keeps-its-place",
+    what: "a value that moves while its neighbours are dropped is looked for at its old place",
+    edits: [{ in: "StateBackend.#gather", find: "moved.get(thin)", replace: "undefined" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "survive a crash" },
+  },
+  {
+    id: "s-segment-goes-too-early",
+    what: "a segment is removed as soon as half of it is dead",
+    edits: [{ in: "Values.sweep", find: "one.living === 0 &&", replace: "2 * one.living < one.bytes &&" }],
+    probe: KV_CRASH,
+  },
+  {
+    id: "s-value-in-a-cut-log",
+    what: "the state refers to the record that an entry had before it was cut off and written again",
+    edits: [{ in: "Values.logged", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "written again after a cut" },
+  },
+  {
+    id: "s-lost-end-unnoticed",
+    what: "a start takes a log whose last acknowledged record is gone",
+    edits: [{ in: "recover", find: "mark.number > newest.number", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/storage/torn-writes.test.ts", name: "a last record of 400 bytes" },
+  },
+  {
+    id: "g-position-forgotten",
+    what: "a restarted member takes the writes of one entry in another order, and drops other results",
+    edits: [
+      { in: "loadClientSessions", find: "a.index - b.index || a.position - b.position", replace: "a.index - b.index" },
+    ],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/client-sessions.test.ts",
+      name: "of one entry's results the first goes first",
+    },
+  },
+  {
+    id: "g-lost-in-part",
+    what: "an entry of a deposed leader is overwritten, and only the first of its callers hears of it",
+    edits: [{ in: "Proposals.applied", find: "of placed.proposals", replace: "of placed.proposals.slice(0, 1)" }],
+    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "is lost whole" },
+  },
+  {
+    id: "g-registrations-share",
+    what: "two clients register in one entry, and get one id",
+    edits: [{ in: "mayShare", find: "default:\n      return false;", replace: "default:\n      return true;" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/entry-codec.test.ts",
+      name: "only what is short shares an entry",
+    },
+  },
+  {
+    id: "g-half-an-entry-counts",
+    what: "an entry counts as applied after its first request: a flush in its middle loses or repeats the others",
+    edits: [{ in: "Machine.#finish", find: "position + 1 >= this.#envelopes.length", replace: "true" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/machine.test.ts",
+      name: "requests that share an entry do what they do alone",
+    },
+  },
+  {
+    id: "m-apply-looks-at-waiters",
+    catalogue: ["B46"],
+    what: "what an entry does depends on whether somebody waits for it on this member",
+    edits: [{ in: "Store.deleteRange", find: "!keys.isLive(key)", replace: "!keys.isLive(key) && room.wanted" }],
+    probe: KV_QUIET,
+  },
+  {
+    id: "l-short-renewal",
+    what: "a renewal gives less than the TTL",
+    edits: [{ in: "Expiry.renew", find: "lease.grantedTtl * 1000", replace: "lease.grantedTtl * 600" }],
+    probe: LEASES_QUIET,
+  },
+  {
+    id: "l-short-inheritance",
+    what: "a new leader gives the leases it finds a part of their time only",
+    edits: [
+      { in: "Expiry.#ensureTimer", find: "lease.remainingTtl * 1000", replace: "lease.remainingTtl * 300 - 1000" },
+    ],
+    probe: LEASES,
+  },
+  {
+    id: "l-deposed-leader-revokes",
+    catalogue: ["B49"],
+    what: "what a deposed leader still wants to revoke is forwarded, and applied",
+    edits: [
+      { in: "applyLeaseRevoke", find: "command.term !== term", replace: "false" },
+      { in: "LeaseKeeper.#revoke", find: "{ onlyIn: term }", replace: "{}" },
+      { in: "LeaseKeeper.#round", find: "!late", replace: "true" },
+    ],
+    probe: sim(20, { seconds: 30, workload: "leases", faults: ["pause", "partition", "one-way partition"] }),
+  },
+  {
+    id: "l-keep-alive-without-proof",
+    catalogue: ["B08"],
+    what: "a keep-alive is answered without a ReadIndex round: by a leader that others have deposed, too",
+    edits: [
+      {
+        in: "LeaseKeeper.#keepAlive",
+        find: 'case "renewed": await replica.linearizable(deadline, id);',
+        replace: 'case "renewed":',
+      },
+    ],
+    probe: SLEEPERS,
+  },
+  {
+    id: "l-overtaken-revoke",
+    what: "a keep-alive overtakes the entry that ends its lease",
+    edits: [{ in: "Revokes.mayEnd", find: "return this.#entries.has(lease);", replace: "return false;" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/leases.test.ts", name: "does not wait for a long delete" },
+  },
+  {
+    id: "k-half-a-delete-shows",
+    what: "a read of one key sees what a long delete has done so far",
+    edits: [{ in: "Store.rangeOne", find: "findLive(key, at)", replace: "findLive(key, at + 1)" }],
+    probe: sim(3, { seconds: 10, workload: "sweep", faults: [] }),
+  },
+  {
+    id: "l-keys-outlive-their-lease",
+    what: "the end of a lease leaves its keys",
+    edits: [{ in: "applyLeaseRevoke", find: "[...(lease.keys ?? [])]", replace: "[...(lease.keys ?? [])].slice(1)" }],
+    probe: LEASES_QUIET,
+  },
+  {
+    id: "l-attachments-lost",
+    catalogue: ["B50"],
+    what: "a member that starts again has forgotten which keys belong to which lease",
+    edits: [
+      { in: "LessorLoader.finishing", find: "leaseOf.set(key, lease);", replace: "" },
+      { in: "LessorLoader.finishing", find: "lease.keys ??= new Set();", replace: "" },
+      { in: "LessorLoader.finishing", find: "lease.keys.add(key);", replace: "" },
+    ],
+    probe: LEASES_CRASH,
+  },
+  {
+    id: "t-repeated-frames",
+    what: "frames between members that the network repeats are taken twice",
+    edits: [
+      {
+        in: "PeerMesh.#receiver",
+        find: "link.received.isFirst(number)",
+        replace: "link.received.isFirst(number) || true",
+      },
+    ],
+    probe: KV_LOSSY,
+  },
+  {
+    id: "c-watch-repeats",
+    catalogue: ["B53"],
+    what: "a watch that goes on elsewhere tells the last revision again",
+    edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at" }],
+    probe: WATCHES,
+  },
+  {
+    id: "c-watch-skips",
+    what: "a watch that goes on elsewhere passes over a revision",
+    edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at + 2" }],
+    probe: WATCHES,
+  },
+  {
+    id: "h-watchers-after-a-snapshot",
+    catalogue: ["B51"],
+    what: "watchers are not woken for what a snapshot brought",
+    edits: [
+      { in: "WatchHub.replace", find: "cursor.synced = false;", replace: "cursor.synced = true;" },
+      { in: "WatchHub.replace", find: "cursor.resumed = true;", replace: "" },
+      {
+        in: "WatchHub.replace",
+        find: "this.#enqueue(cursor);",
+        replace: "cursor.next = Math.max(cursor.next, source.store.revision + 1);",
+      },
+    ],
+    probe: WATCHES_SNAPSHOT,
+  },
+  {
+    id: "h-compacted-watch-goes-on",
+    catalogue: ["B53"],
+    what: "a watch that lags behind a compaction goes on at it without a word",
+    edits: [
+      {
+        in: "WatchHub.#endCompacted",
+        find: "cursor.compacted = true;",
+        replace: "cursor.next = compactRevision; this.#enqueue(cursor); return;",
+      },
+    ],
+    probe: WATCHES_QUIET,
+  },
+  {
+    id: "h-resumed-watch-skips",
+    what: "a watch that comes back passes over what is compacted, though its keys changed there",
+    edits: [{ in: "Store.isQuiet", find: "if (isChanged) return false;", replace: "if (isChanged) return true;" }],
+    probe: WATCHES_COMPACTED,
+  },
+  {
+    id: "h-torn-revision",
+    what: "the events of one revision come in two messages",
+    edits: [
+      {
+        in: "WatchHub.#deliver",
+        find: "cursor.stream.send(cursor.id, stamp, { events });",
+        replace:
+          "{\n        if (events.length > 1) cursor.stream.send(cursor.id, stamp, { events: events.slice(0, 1) });\n        cursor.stream.send(cursor.id, stamp, { events: events.slice(events.length > 1 ? 1 : 0) });\n      }",
+      },
+    ],
+    probe: WATCHES_QUIET,
+  },
+  {
+    id: "h-wrong-previous",
+    what: "an event's previous value is the one before the previous one",
+    edits: [{ in: "BatchReader.#previous", find: "kv.modRevision - 1", replace: "kv.modRevision - 2" }],
+    probe: WATCHES_QUIET,
+  },
+  {
+    id: "h-progress-overtakes",
+    catalogue: ["B53"],
+    what: "a progress notice overtakes events that are still to come",
+    edits: [
+      {
+        in: "WatchHub.#progressRevision",
+        find: "this.#seen === this.#source.store.revision ? this.#seen : undefined",
+        replace: "this.#source.store.revision + 3",
+      },
+    ],
+    probe: WATCHES_QUIET,
+  },
+  {
+    id: "q-service-does-not-wait",
+    what: "a lock is given to whoever has a place, whether or not it is the first",
+    edits: [
+      { in: "Waiters.#take", find: "if (isFirst)", replace: 'if (isFirst || (waits && queueKey.kind === "lock"))' },
+    ],
+    probe: LOCK_SERVICE,
+  },
+  {
+    id: "q-campaign-does-not-wait",
+    what: "a campaign is won at once, whoever came before",
+    edits: [{ in: "Waiters.#take", find: "if (isFirst)", replace: 'if (isFirst || queueKey.kind === "election")' }],
+    probe: ELECTION_SERVICE,
+  },
+  {
+    id: "q-service-takes-away",
+    what: "a call for a lock that is given up takes away the place that another process of its lease has taken over",
+    edits: [{ in: "Waiters.#giveUp", find: "token), asWritten]", replace: "token)]" }],
+    probe: LOCKS,
+  },
+  {
+    id: "q-marks-again",
+    what: "a call for a lock that is given up marks the key as its own again after another call of its lease has joined",
+    edits: [{ in: "Waiters.#enter", find: "if (!isCreator && (", replace: "if (found !== undefined && (" }],
+    probe: LOCKS,
+  },
+  {
+    id: "q-same-name",
+    what: "all sessions of a lease write the same value",
+    edits: [{ in: "Session.constructor", find: "toHex(random.bytes(3))", replace: '""' }],
+    probe: LOCKS,
+  },
+  {
+    id: "q-free-and-not-taken",
+    what: "a program that tries to take a lock leaves its key there if the lock becomes free at that moment",
+    edits: [
+      { in: "Waiters.#take", find: "return this.#take(queueKey, value, caller, waits)", replace: "return undefined" },
+    ],
+    probe: LOCKS,
+  },
+  {
+    id: "q-leaves-unsure",
+    what: "a program that gives up does not ask again whether its key is in the queue",
+    edits: [{ in: "Wait.persist", find: "this.#isHurried && !isUncertain", replace: "this.#isHurried" }],
+    probe: LOCKS,
+  },
+  {
+    id: "q-watches-too-late",
+    what: "a program that waits for a lock misses the deletion of the key before its own",
+    edits: [{ in: "waitUntilFirst", find: "from: header.revision + 1", replace: "from: header.revision + 2" }],
+    probe: LOCKS,
+  },
+  {
+    id: "f-does-not-listen",
+    what: "a member without data begins although another one has seen it with data",
+    edits: [{ in: "FirstStart.connected", find: "this.#sawData.has(peer)", replace: "false" }],
+    probe: FIRST_STARTS,
+  },
+  {
+    id: "f-majority-is-enough",
+    what: "a member without data begins before all others have answered",
+    edits: [{ in: "FirstStart.connected", find: "this.#missing.size === 0", replace: "this.#missing.size <= 1" }],
+    probe: FIRST_STARTS,
+  },
+  {
+    id: "f-remembers-nobody",
+    what: "members do not remember which others they have seen with data",
+    edits: [{ in: "isNew", find: "holdsData && !noted.has(peer)", replace: "false" }],
+    probe: FIRST_STARTS,
+  },
+  {
+    id: "f-last-words",
+    what: "a member without data begins although another one has just said that it has seen it with data",
+    edits: [{ in: "FirstStart.mayBegin", find: "this.#lost === undefined", replace: "true" }],
+    probe: FIRST_STARTS,
+  },
+  {
+    id: "s-applies-what-it-was-handed",
+    what: "the proposer applies the caller's object, the others the bytes made of it",
+    edits: [
+      {
+        in: "sealEnvelope",
+        find: "user, command }",
+        replace: "user, command: envelope.command }",
+      },
+    ],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/entry-codec.test.ts",
+      name: "applies what the entry's bytes say",
+    },
+  },
+  {
+    id: "s-hands-out-its-lists",
+    what: "a program in the member's process gets the member's own lists",
+    edits: [{ in: "copied", find: "ownResult(result)", replace: "result" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/careless-programs.test.ts",
+      name: "changes nothing for anybody",
+    },
+  },
+  {
+    id: "u-forgotten-branch",
+    what: "a transaction needs no right for the branch that is not meant",
+    edits: [{ in: "mayRunTxn", find: "&& failure.every(mayRun)", replace: "" }],
+    probe: RIGHTS,
+  },
+  {
+    id: "u-checked-once",
+    what: "a write is checked where it is asked, but not at its place in the log",
+    edits: [
+      {
+        in: "Machine.#work",
+        find: "this.access.refusal(envelope.user, envelope.command)",
+        replace: "undefined as StoreError | undefined",
+      },
+    ],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/users.test.ts",
+      name: "by the users of its place in the log",
+    },
+  },
+  {
+    id: "u-old-rights",
+    what: "what a user may do is worked out once, and roles change afterwards",
+    edits: [{ in: "Users.#save", find: "this.permissions = new Map();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/users.test.ts", name: "once its user has the right" },
+  },
+  {
+    id: "u-watch-goes-on",
+    what: "a watch goes on when its user has lost the right",
+    edits: [{ in: "Watches.applied", find: "this.#checkAll()", replace: "void 0" }],
+    probe: RIGHTS,
+  },
+  {
+    id: "u-restore-forgets",
+    what: "a restored cluster has no users, and is open to everybody",
+    edits: [{ in: "keptOf", find: "withoutUsers ? undefined : payload", replace: "undefined" }],
+    probe: { kind: "rule", file: "test/unit/replica/restore.test.ts", name: "still asks who calls" },
+  },
+  {
+    id: "u-answers-anybody",
+    what: "a repeated write is answered to a user that did not send it",
+    edits: [{ in: "Machine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/users.test.ts", name: "and to nobody else" },
+  },
+  {
+    id: "x-new-number",
+    what: "a write that may have been applied gets a new number once the cluster has forgotten the client",
+    edits: [{ in: "nextStep", find: 'wasUnknown ? "end" : "anew"', replace: '"anew"' }],
+    probe: ONCE,
+  },
+  {
+    id: "x-refused-for-good",
+    what: "a call ends as rejected because of its last attempt, and an earlier one is applied",
+    edits: [{ in: "endOf", find: "!wasUnknown", replace: "true" }],
+    probe: ONCE,
+  },
+  {
+    id: "x-late-copy",
+    what: "a copy of a write that arrives after its result was confirmed is applied again",
+    edits: [{ in: "ClientSessions.known", find: "sequence < lowest", replace: "false" }],
+    probe: ONCE,
+  },
+  {
+    id: "x-forwarded-is-lost",
+    what: "a member says that a command that it has forwarded is not applied, because there is a new leader",
+    edits: [
+      {
+        in: "Proposals.newTermApplied",
+        find: 'new StoreError("LEADER_CHANGED", { outcome: "unknown" })',
+        replace: 'new StoreError("LEADER_CHANGED")',
+      },
+    ],
+    probe: ONCE,
+  },
+  {
+    id: "x-not-saved",
+    what: "a client's writes after the first flush are not saved",
+    edits: [{ in: "ClientSessions.save", find: "client.isDirty = false;", replace: "" }],
+    probe: ONCE,
+  },
+  {
+    id: "x-snapshot-has-nothing",
+    what: "a member says that a command is not applied, because a snapshot has replaced its log",
+    edits: [
+      {
+        in: "Proposals.replaced",
+        find: 'new StoreError("LEADER_CHANGED", { outcome: "unknown" })',
+        replace: 'new StoreError("LEADER_CHANGED")',
+      },
+    ],
+    probe: ONCE,
+  },
+  {
+    id: "x-late-is-refused",
+    what: "a call whose time is up is told that it was not applied",
+    edits: [
+      {
+        in: "Proposals.expire",
+        find: 'new StoreError("TIMEOUT", { outcome: "unknown" })',
+        replace: 'new StoreError("TIMEOUT")',
+      },
+    ],
+    probe: ONCE,
+  },
+  {
+    id: "l-renewed-too-late",
+    what: "a keep-alive renews a lease whose end is already proposed",
+    edits: [{ in: "Expiry.renew", find: "return REVOKING;", replace: "this.lostRevoke(lease);" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-checkpoint-stays",
+    what: "a new leader counts from a checkpoint that is older than the last renewal",
+    edits: [{ in: "Expiry.renew", find: "lease.checkpoints > lease.cleared", replace: "false" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-leads-too-soon",
+    what: "a new leader counts before it knows the checkpoints of the old one",
+    edits: [{ in: "LeaseKeeper.led", find: "machine.applied.term !== term", replace: "false" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-nobody-counts",
+    what: "a new leader starts no timer for the leases that it finds",
+    edits: [{ in: "Expiry.adopt", find: "this.#ensureTimer(next.value)", replace: "void next.value" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-answered-by-another",
+    what: "a deposed leader acknowledges a renewal because the new leader has answered its read",
+    edits: [{ in: "LeaseKeeper.#keepAlive", find: "!this.#keeps(term)", replace: "false" }],
+    probe: LEASE,
+  },
+  // Each of these still reads what it writes itself. Only the recorded bytes tell.
+  {
+    id: "f-log",
+    what: "records of the log have the term and the commit index in another order",
+    edits: [
+      {
+        in: "encodeRecord",
+        find: "writeCounter(bytes, 68, hardState.term);",
+        replace: "writeCounter(bytes, 84, hardState.term);",
+      },
+      {
+        in: "encodeRecord",
+        find: "writeCounter(bytes, 84, hardState.commit);",
+        replace: "writeCounter(bytes, 68, hardState.commit);",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/storage/record.test.ts", name: "golden bytes" },
+  },
+  {
+    id: "f-state",
+    what: "leases are stored with their two times in another order",
+    edits: [
+      {
+        in: "encodeLease",
+        find: "writer.counter(grantedTtl);\n  writer.counter(remainingTtl);",
+        replace: "writer.counter(remainingTtl);\n  writer.counter(grantedTtl);",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/state-machine/records.test.ts", name: "golden bytes" },
+  },
+  {
+    id: "f-hello",
+    what: "members greet each other with a new version",
+    edits: [{ in: "encodeHello", find: "bytes[0] = VERSION;", replace: "bytes[0] = VERSION + 1;" }],
+    probe: { kind: "rule", file: "test/unit/replica/hello.test.ts", name: "golden bytes" },
+  },
+  {
+    id: "f-backup",
+    what: "the parts of a backup have another version",
+    edits: [{ in: "encodeChunk", find: "CHUNK_VERSION", replace: "0" }],
+    probe: { kind: "rule", file: "test/unit/storage/snapshot-format.test.ts", name: "golden bytes" },
+  },
+  {
+    id: "ws-length",
+    what: "a frame of 126 bytes gets the short form of the length",
+    edits: [{ in: "withHead", find: "length < 126", replace: "length <= 126" }],
+    probe: { kind: "rule", file: "test/unit/transport/websocket.test.ts", name: "frames of every length" },
+  },
+  {
+    id: "sn-lost",
+    what: "a received state with a lost write becomes the live one",
+    edits: [
+      { in: "SnapshotReceiver.#requireAllWrites", find: "this.#firstKeys.every", replace: "this.#firstKeys.some" },
+    ],
+    probe: { kind: "rule", file: "test/unit/storage/failed-writes.test.ts", name: "lost a page" },
+  },
+  {
+    id: "sn-order",
+    what: "a block that travels whole overtakes the revisions before it",
+    edits: [{ in: "Packer.addBlock", find: "this.end();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "keeps the order of blocks" },
+  },
+  {
+    id: "sn-dropped",
+    what: "a block travels whole although revisions in it are dropped",
+    edits: [{ in: "Unpacker.isWhole", find: "this.#notes.size === 0", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "arrives whole" },
+  },
+  {
+    id: "sn-refers",
+    what: "a block travels whole although its values are elsewhere",
+    edits: [{ in: "Unpacker.isWhole", find: "> REFERS", replace: "> 255" }],
+    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a snapshot has them all" },
+  },
+  {
+    id: "sn-early",
+    what: "a member gets a snapshot from before it was added",
+    edits: [{ in: "SnapshotSender.#stream", find: "!isMember(conf, to)", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/replica/snapshots.test.ts", name: "no snapshot yet" },
+  },
+  {
+    id: "d-log",
+    what: "LevelDB gets a log that it cannot read",
+    edits: [{ in: "NodeDisk.openDatabase", find: "await requireReadableLogs(directory);", replace: ";" }],
+    probe: { kind: "rule", file: "test/unit/platform/node-disk.test.ts", name: "log cannot be read" },
+  },
+  {
+    id: "d-starve",
+    what: "the driver hurries for a single caller again and again within one turn",
+    edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/replica/turns.test.ts", name: "repeats a refused command" },
+  },
+  property("stm", "app-stm-twice", "overlapping reads of one key in an stm are sent twice", {
+    in: "Attempt.#read",
+    find: "this.#reading.get(name) ?? this.#begin([name])",
+    replace: "this.#reads.has(name) ? undefined : this.#begin([name])",
+  }),
+  property("stm", "app-stm-snapshot", "a read of an stm does not wait for the revision of the first read", {
+    in: "Attempt.#load",
+    find: "while (this.#pinning !== undefined) await this.#pinning;",
+    replace: "",
+  }),
+  property("stm", "app-stm-keys", "a key that an stm reads and writes takes two compares", {
+    in: "Attempt.#conflicts",
+    find: "if (!this.#reads.has(name))",
+    replace: "",
+  }),
+  property("initializeOnce", "app-once-limit", "the caller's limit cancels the record of a finished job", {
+    in: "initializeOnce",
+    find: "await fn(lock);",
+    replace: "await fn(lock); bounds.throwIfEnded();",
+  }),
+  property("locks", "app-holder-deleted", "a holder follows only its lease", {
+    in: "follow",
+    find: "kv !== undefined && isOurs(kv)",
+    replace: "true",
+  }),
+  property("locks", "app-holder-watch", "a holder does not watch its key", {
+    in: "follow",
+    find: 'check(type === "put" ? kv : undefined)',
+    replace: ";",
+  }),
+  property("present", "app-present-deleted", "a registered key that is deleted stays deleted", {
+    in: "Presence.#register",
+    find: "lost: () => void session[Symbol.asyncDispose]()",
+    replace: "lost: () => {}",
+  }),
+  property("iterators", "app-yield-list", "a loop over list() never yields", {
+    in: "iterate",
+    find: "slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-watch", "a loop over a watch never yields", {
+    in: "Watch.next",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-updates", "a loop over updates() never yields", {
+    in: "UpdateIterator.next",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-get", "a loop of serializable reads on an embedded member never yields", {
+    in: "InProcessChannel.answerNow",
+    find: "this.#slice.isOver()",
+    replace: "false",
+  }),
+  property("iterators", "app-yield-call", "a loop of other reads on an embedded member never yields", {
+    in: "InProcessChannel.call",
+    find: '=== "nothing" && this.#slice.isOver()',
+    replace: "=== undefined",
+  }),
+  property("iterators", "app-return", "return() waits behind a pending next()", {
+    in: "iterate",
+    find: "stop.abort();",
+    replace: "",
+  }),
+];

@@ -1,0 +1,179 @@
+/** One member at a time has a data directory, however many try, and in whatever way. */
+import { fork } from "node:child_process";
+import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
+import { join, relative } from "node:path";
+import { fileURLToPath } from "node:url";
+import { Worker } from "node:worker_threads";
+import { expect, onTestFinished, test } from "vitest";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
+import { NodeDisk } from "../../src/platform/node/disk.ts";
+import { temporaryDir } from "../support/cli.ts";
+import type { Order } from "../support/opener.ts";
+
+const OPENER = fileURLToPath(new URL("../support/opener.ts", import.meta.url));
+
+type Opener = (order: Order) => Promise<readonly string[]>;
+
+/** A process of its own that carries out orders. */
+function process_(): Opener {
+  const child = fork(OPENER, { execArgv: [...RUN_TS] }).setMaxListeners(0);
+  onTestFinished(() => void child.kill("SIGKILL"));
+  return (order) =>
+    new Promise((resolve, reject) => {
+      child.once("message", (codes) => resolve(codes as string[]));
+      child.once("exit", () => reject(new Error("the process ended")));
+      child.send(order);
+    });
+}
+
+/** A thread of this process. */
+function thread(): { readonly ask: Opener; readonly end: () => Promise<unknown> } {
+  const worker = new Worker(OPENER, { execArgv: [...RUN_TS] }).setMaxListeners(0);
+  const end = (): Promise<unknown> => worker.terminate();
+  onTestFinished(async () => void (await end()));
+  const ask: Opener = (order) =>
+    new Promise((resolve, reject) => {
+      worker.once("message", resolve);
+      worker.once("error", reject);
+      worker.postMessage(order);
+    });
+  return { ask, end };
+}
+
+const code = (opening: Promise<Node>): Promise<string> =>
+  opening.then(
+    (node) => node.close().then(() => "done"),
+    (error) => error.code,
+  );
+
+test("a program that opens its directory again is refused, and still has it to itself", async () => {
+  const root = temporaryDir();
+  const dir = join(root, "data");
+  symlinkSync(dir, join(root, "link"));
+  const node = await Node.open({ dir });
+  const other = process_();
+  const inThread = thread();
+  const ways: Readonly<Record<string, () => Promise<string>>> = {
+    "once more": () => code(Node.open({ dir })),
+    "by another name": () => code(Node.open({ dir: join(root, "link") })),
+    "by a relative name": () => code(Node.open({ dir: relative(process.cwd(), dir) })),
+    "to copy it": async () => {
+      cpSync(dir, join(root, "copy"), { recursive: true });
+      return "DATA_DIR_IN_USE";
+    },
+    "in a thread": async () => (await inThread.ask({ open: dir }))[0]!,
+    "in a thread, by another name": async () => (await inThread.ask({ open: join(root, "link") }))[0]!,
+  };
+  const refused = ["DATA_DIR_IN_USE", "DATA_DIR_IN_USE"];
+  for (const [way, again] of Object.entries(ways)) {
+    expect([await again(), (await other({ open: dir }))[0]], way).toEqual(refused);
+  }
+  await node.client().put("a", "1");
+  await node.close();
+
+  // The same the other way round. A thread that is ended gives back what it had.
+  expect(await inThread.ask({ open: dir })).toEqual(["done"]);
+  expect([await code(Node.open({ dir })), (await other({ open: dir }))[0]]).toEqual(refused);
+  await inThread.end();
+  const last = await Node.open({ dir });
+  expect((await last.client().get("a")).kvs.length).toBe(1);
+  await last.close();
+});
+
+test("of several starts and restores at once, one gets the directory, and the others hear that it is in use", async () => {
+  const root = temporaryDir();
+  const file = join(root, "snapshot");
+  const source = await Node.open();
+  await saveSnapshot(source.client(), file);
+  await source.close();
+  const [one, two, three] = [process_(), process_(), thread().ask];
+  const own = thread().ask;
+  for (let round = 0; round < 6; round++) {
+    const dir = join(root, `${round}`);
+    const order = round % 2 === 0 ? { open: dir, times: 2 } : { restore: dir, file, times: 2 };
+    const codes = (await Promise.all([one, two, three, own].map((ask) => ask(order)))).flat().sort();
+    // A restore that begins when the first one is over finds a member.
+    const refused = codes.filter(
+      (each) => each === "DATA_DIR_IN_USE" || (round % 2 === 1 && each.endsWith("NOT_EMPTY")),
+    );
+    expect([codes.at(-1), refused.length], `round ${round}: ${codes.join()}`).toEqual(["done", 7]);
+    await Promise.all([one, two, three, own].map((ask) => ask({ close: true })));
+    expect(await code(Node.open({ dir }))).toBe("done");
+  }
+});
+
+/** More than a segment of the log takes. */
+const MANY = 45;
+
+test("a member whose directory is deleted ends, and does not write into the next one at its place", async () => {
+  const dir = join(temporaryDir(), "data");
+  const [first, second] = [process_(), process_()];
+  expect(await first({ open: dir })).toEqual(["done"]);
+  rmSync(dir, { recursive: true });
+  expect(await second({ open: dir })).toEqual(["done"]);
+  expect(await second({ put: 1 })).toEqual(["done"]);
+  // It may have ended before.
+  expect((await first({ put: MANY }))[0]).toMatch(/^(DISK_FAILED|STOPPED)$/);
+  expect(await first({ close: true })).toEqual(["done"]);
+  expect(await second({ close: true })).toEqual(["done"]);
+  const node = await Node.open({ dir });
+  expect((await node.client().get("large/", { prefix: true, countOnly: true })).count).toBe(1);
+  await node.close();
+});
+
+test("what a member confirmed is in its directory after that was moved, and nothing at the old place", async () => {
+  const root = temporaryDir();
+  const [dir, moved] = [join(root, "data"), join(root, "moved")];
+  const member = process_();
+  expect(await member({ open: dir })).toEqual(["done"]);
+  expect(await member({ put: 3 })).toEqual(["done"]);
+  renameSync(dir, moved);
+  await member({ put: MANY });
+  await member({ close: true });
+  expect(readdirSync(root)).toEqual(["moved"]);
+  const node = await Node.open({ dir: moved });
+  expect((await node.client().get("large/", { prefix: true, countOnly: true })).count).toBeGreaterThanOrEqual(3);
+  await node.close();
+});
+
+test("whoever had a directory that was moved away leaves the lock of the next one at its place alone", async () => {
+  const root = temporaryDir();
+  const dir = join(root, "data");
+  const lock = await new NodeDisk(dir).lock();
+  renameSync(dir, join(root, "moved"));
+  const [next, other] = [process_(), process_()];
+  expect(await next({ open: dir })).toEqual(["done"]);
+  await lock.close();
+  // The system takes a lock back when its process closes any descriptor of the file.
+  expect(await next({ copy: dir, to: join(root, "copy") })).toEqual(["done"]);
+  expect(await other({ open: dir })).toEqual(["DATA_DIR_IN_USE"]);
+});
+
+test("a relative directory stays where it is when the program changes its working directory", async () => {
+  const root = temporaryDir();
+  const elsewhere = join(root, "elsewhere");
+  mkdirSync(elsewhere);
+  const member = process_();
+  for (const order of [{ cwd: root }, { open: "data" }, { cwd: elsewhere }, { put: MANY }, { close: true }]) {
+    expect(await member(order), JSON.stringify(order)).toEqual(["done"]);
+  }
+  expect(readdirSync(elsewhere)).toEqual([]);
+  const node = await Node.open({ dir: join(root, "data") });
+  expect((await node.client().get("large/", { prefix: true, countOnly: true })).count).toBe(MANY);
+  await node.close();
+});
+
+test("a snapshot is restored to a new volume, which has a lost+found", async () => {
+  const root = temporaryDir();
+  const [dir, file] = [join(root, "volume"), join(root, "snapshot")];
+  const source = await Node.open();
+  await source.client().put("a", "1");
+  await saveSnapshot(source.client(), file);
+  await source.close();
+  mkdirSync(join(dir, "lost+found"), { recursive: true });
+  await restoreSnapshot({ dir, file });
+  const node = await Node.open({ dir });
+  expect((await node.client().get("a")).kvs.length).toBe(1);
+  await node.close();
+});

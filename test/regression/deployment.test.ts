@@ -1,0 +1,81 @@
+/** The files in `deploy/`, followed word for word: they must not keep a healthy member from running. */
+import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from "node:fs";
+import { connect as connectTcp } from "node:net";
+import { basename, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { expect, onTestFinished, test } from "vitest";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { MAIN } from "../support/cli.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+
+const MANIFEST = readFileSync(join(ROOT, "deploy/kubernetes/quorate.yaml"), "utf8");
+
+test("the manifest's commands put each certificate into the secret once", () => {
+  const dir = temporaryDir();
+  const [certs = "", secret = ""] = [...MANIFEST.matchAll(/^# {3}(.*)$/gm)].map(([, command]) => command!);
+  const made = spawnSync(process.execPath, [MAIN, ...certs.split(" ").slice(1)], { cwd: dir, encoding: "utf8" });
+  expect(made.status, made.stderr).toBe(0);
+  // As kubectl reads it: of a folder all files, each under its own name, and no name twice.
+  const names = [...secret.matchAll(/--from-file=(\S+)/g)].flatMap(([, path]) => {
+    const at = join(dir, path!);
+    return statSync(at).isDirectory() ? readdirSync(at) : [basename(at)];
+  });
+  expect(names.sort()).toEqual(["ca.crt", "client.crt", "client.key", "member.crt", "member.key"]);
+});
+
+test("a member that waits for the others passes the liveness probe, and has time to read its store", async () => {
+  const port = await freeBlock(6);
+  const names = ["n1", "n2", "n3"];
+  const member = spawn(
+    process.execPath,
+    [
+      ...[MAIN, "server", "--name", "n1", "--dir", join(temporaryDir(), "n1"), "--json"],
+      ...["--listen-client-url", `ws://127.0.0.1:${port}`, "--listen-peer-url", `ws://127.0.0.1:${port + 1}`],
+      ...["--initial-cluster", names.map((name, i) => `${name}=ws://127.0.0.1:${port + 2 * i + 1}`).join()],
+    ],
+    { stdio: ["ignore", "ignore", "pipe"] },
+  );
+  onTestFinished(async () => {
+    const gone = once(member, "exit");
+    member.kill("SIGKILL");
+    await gone;
+  });
+  const line = JSON.parse(String(await once(member.stderr, "data")).split("\n")[0]!);
+  expect(line.msg).toContain("waits until every other member has answered");
+  // As `journalctl` shows it.
+  expect(line.time).toMatch(/^\d{4}-\d\d-\d\dT/);
+
+  const probed = /livenessProbe:\n\s+tcpSocket: \{ port: (\w+) \}/.exec(MANIFEST)?.[1];
+  const socket = connectTcp(port + ["client", "peer"].indexOf(probed!), "127.0.0.1");
+  await once(socket, "connect");
+  socket.destroy();
+
+  const [, period, failures] =
+    /startupProbe:[^-]*?periodSeconds: (\d+)\n\s+failureThreshold: (\d+)/.exec(MANIFEST) ?? [];
+  expect(Number(period) * Number(failures)).toBeGreaterThanOrEqual(3_600);
+});
+
+test("a wrong clock does not cost the backups of a week", () => {
+  const unit = readFileSync(join(ROOT, "deploy/systemd/quorate-backup.service"), "utf8");
+  const [, line = ""] = /^ExecStartPost=\/bin\/sh -c '(.*)'$/m.exec(unit) ?? [];
+  const dir = temporaryDir();
+  const tidy = line.replace("/var/lib/quorate/backups", dir);
+  expect(tidy).toContain(dir);
+  const names = Array.from({ length: 170 }, (_, i) => `20260101-${1000 + i}.snap`);
+  for (const name of names) writeFileSync(join(dir, name), "");
+  execFileSync("/bin/sh", ["-c", tidy]);
+  expect(readdirSync(dir)).toHaveLength(170);
+  // The clock has jumped ahead by two years, so all files look old.
+  for (const name of names) utimesSync(join(dir, name), 1, 1);
+  execFileSync("/bin/sh", ["-c", tidy]);
+  expect(readdirSync(dir).sort()).toEqual(names.slice(2));
+});
+
+test("systemd goes on trying after quick failures", () => {
+  const unit = readFileSync(join(ROOT, "deploy/systemd/quorate.service"), "utf8");
+  expect(/^\[Unit\][^[]*^StartLimitIntervalSec=0$/ms.test(unit)).toBe(true);
+});

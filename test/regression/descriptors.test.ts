@@ -1,0 +1,119 @@
+/** Members that may open few files: clients and strangers cannot take what a member needs to live. */
+import { type ChildProcess, spawn } from "node:child_process";
+import { connect as connectTcp, type Socket } from "node:net";
+import { expect, onTestFinished, test } from "vitest";
+import { type Client, connect } from "../../src/index.ts";
+import { isAlive, MAIN, temporaryDir } from "../support/cli.ts";
+
+const DESCRIPTORS = 128;
+
+interface Limited {
+  readonly child: ChildProcess;
+  /** The first line on stdout. */
+  readonly line: Promise<string>;
+  stderr: string;
+}
+
+/** The command line, in a shell that allows it few open files. */
+function quorate(...args: readonly string[]): Limited {
+  const command = ["-c", `ulimit -n ${DESCRIPTORS} && exec "$@"`, "sh", process.execPath, MAIN, ...args];
+  const child = spawn("sh", command, { stdio: ["ignore", "pipe", "pipe"] });
+  let stdout = "";
+  const running: Limited = {
+    child,
+    stderr: "",
+    line: new Promise((resolve, reject) => {
+      child.stdout.on("data", (data: Buffer) => {
+        stdout += data.toString();
+        if (stdout.includes("\n")) resolve(stdout);
+      });
+      child.once("close", () => reject(new Error(`it ended: ${running.stderr}`)));
+    }),
+  };
+  child.stderr.on("data", (data: Buffer) => {
+    running.stderr += data.toString();
+  });
+  const closed = new Promise<void>((resolve) => child.once("close", () => resolve()));
+  onTestFinished(async () => {
+    child.kill("SIGTERM");
+    await closed;
+  });
+  return running;
+}
+
+test("240 clients of three members that may open 128 files: none ends, and who is too many is told so by name", async () => {
+  const running = quorate("cluster", "--base-port", "0", "--dir", temporaryDir(), "--json");
+  const { members } = JSON.parse(await running.line) as {
+    readonly members: readonly { readonly pid: number; readonly clientUrl: string }[];
+  };
+  const endpoints = members.map(({ clientUrl }) => clientUrl);
+  const clients: Client[] = [];
+  for (let i = 0; i < 240; i++) clients.push(await connect({ endpoints, timeoutMs: 20_000 }));
+  const ends = await Promise.allSettled(clients.map((client, i) => client.put(`k${i}`, "v")));
+  // Members write while all of them are connected: logs, tables, files that are removed.
+  const served = clients[ends.findIndex(({ status }) => status === "fulfilled")];
+  for (let i = 0; i < 20; i++) await served?.put("large", "v".repeat(1_000_000));
+  expect(
+    members.filter(({ pid }) => !isAlive(pid)),
+    running.stderr,
+  ).toEqual([]);
+  const refused = ends.flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
+  expect(refused.length).toBeGreaterThan(0);
+  // All at once, too: a busy member has no time to hear them out.
+  for (const error of refused) expect(error).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
+  // One by one, until there is no room at any of the members.
+  let refusal: unknown;
+  while (refusal === undefined) {
+    const client = await connect({ endpoints, timeoutMs: 20_000 });
+    clients.push(client);
+    refusal = await client.get("large", { serializable: true, keysOnly: true }).then(
+      () => undefined,
+      (error: unknown) => error,
+    );
+  }
+  expect(refusal).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
+  for (const client of clients) await client.close();
+  expect(running.stderr).toMatch(/128 files.*ulimit -n/);
+  await using late = await connect({ endpoints, timeoutMs: 20_000 });
+  await late.put("late", "v");
+});
+
+test("silent sockets, half requests and upgrades without a greeting keep no client out, and end no member", async () => {
+  const running = quorate(
+    ...["server", "--dir", temporaryDir(), "--json"],
+    ...["--listen-client-url", "ws://127.0.0.1:0", "--listen-peer-url", "ws://127.0.0.1:0"],
+  );
+  const { clientUrl, peerUrl } = JSON.parse(await running.line) as {
+    readonly clientUrl: string;
+    readonly peerUrl: string;
+  };
+  const upgrade = [
+    ...["GET / HTTP/1.1", "Host: 127.0.0.1", "Connection: Upgrade", "Upgrade: websocket"],
+    ...["Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "", ""],
+  ].join("\r\n");
+  const scrape = ["GET /metrics HTTP/1.1", "Host: 127.0.0.1", "Connection: keep-alive", "", ""].join("\r\n");
+  const sockets: Socket[] = [];
+  onTestFinished(() => {
+    for (const socket of sockets) socket.destroy();
+  });
+  for (const url of [clientUrl, peerUrl]) {
+    for (const said of ["", "GET / HT", upgrade, scrape]) {
+      for (let i = 0; i < 60; i++) {
+        const socket = connectTcp(Number(new URL(url).port), "127.0.0.1");
+        socket.on("error", () => {});
+        if (said !== "") socket.write(said);
+        sockets.push(socket);
+      }
+    }
+  }
+  await Promise.all(
+    sockets.map(
+      (socket) => new Promise<void>((resolve) => socket.once("connect", resolve).once("close", () => resolve())),
+    ),
+  );
+  await using client = await connect({ endpoints: [clientUrl], timeoutMs: 30_000, dialTimeoutMs: 20_000 });
+  for (let i = 0; i < 20; i++) await client.put("large", "v".repeat(1_000_000));
+  const { kvs } = await client.get("large");
+  expect(kvs[0]?.version).toBe(20);
+  expect(running.child.exitCode, running.stderr).toBe(null);
+});

@@ -1,0 +1,25 @@
+/** `quorate cluster` that is started several times at once: a second click, or a process manager with several instances. */
+import { expect, it } from "vitest";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { start, temporaryDir } from "../support/cli.ts";
+
+it("of several clusters that start at once in one new directory, one runs, and the others hear that it is in use", async () => {
+  const dir = temporaryDir();
+  const port = String(await freeBlock(6));
+  const commands = Array.from({ length: 3 }, () => start(["cluster", "--dir", dir, "--base-port", port]));
+  const outcomes = await Promise.all(
+    commands.map((command) =>
+      command
+        .until(({ stdout }) => stdout.includes("quorate is ready"))
+        .then(
+          () => "ready",
+          async () => (await command.ended).stderr,
+        ),
+    ),
+  );
+  const inUse = expect.stringMatching(/^Error: \[DATA_DIR_IN_USE\] quorate: the data directory is in use.*\n$/);
+  expect(outcomes.sort()).toEqual([inUse, inUse, "ready"]);
+  const running = commands.find(({ child }) => child.exitCode === null)!;
+  running.kill("SIGINT");
+  expect((await running.ended).code).toBe(0);
+});

@@ -1,0 +1,49 @@
+/**
+ * Callers that ask for a leader, as Go's client does for watches and leases, at a member that has just started. Go's client
+ * ends a watch for good when it hears that there is no leader.
+ */
+import { join } from "node:path";
+import { expect, it } from "vitest";
+import type { Node } from "../../src/index.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { temporaryDir } from "../support/cli.ts";
+import { GrpcClient } from "../support/grpc-client.ts";
+import { openNode } from "../support/node.ts";
+
+it("a member that has started and knows no leader yet takes them, and serves them once there is one", async () => {
+  const dir = temporaryDir();
+  const port = await freeBlock(2);
+  const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const open = async (name: string, electionTimeoutMs: number): Promise<Node> => {
+    const listenClientUrl = "ws://127.0.0.1:0";
+    const node = await openNode({ name, peers, dir: join(dir, name), listenClientUrl, electionTimeoutMs });
+    return node;
+  };
+  const before = await Promise.all(peers.map(({ name }) => open(name, 500)));
+  const { id } = await before[0]!.client().lease.grant(600);
+  for (const node of before) await node.close({ handOver: false });
+
+  // The streams end after three of these, and a busy machine may take a while to open the other member.
+  const timeoutMs = 2_000;
+  const alone = await open("n1", timeoutMs);
+  const url = alone.clientUrl!.replace("ws:", "http:");
+  using client = new GrpcClient(new URL(url).host);
+  const hasleader = { hasleader: "true" };
+  const watch = client.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"], hasleader);
+  watch.write({ create_request: { key: Buffer.from("a") } });
+  const lease = ["LeaseKeepAliveRequest", "LeaseKeepAliveResponse"] as const;
+  const renewals = client.stream("/etcdserverpb.Lease/LeaseKeepAlive", lease, hasleader);
+  renewals.write({ ID: String(id) });
+  const [news, renewed] = [watch, renewals].map((stream) => stream[Symbol.asyncIterator]());
+  expect((await news!.next()).value).toMatchObject({ created: true });
+  const headers = { "grpc-metadata-hasleader": "true" };
+  const read = { method: "POST", headers, body: JSON.stringify({ key: "YQ==", serializable: true }) };
+  expect((await fetch(`${url}/v3/kv/range`, read)).status).toBe(200);
+
+  expect(alone.leader).toBeUndefined();
+  expect(await (await fetch(`${url}/health`)).json()).toEqual({ health: "false", reason: "RAFT NO LEADER" });
+  const other = await open("n2", timeoutMs);
+  await other.client().put("a", "1");
+  expect((await news!.next()).value).toMatchObject({ events: [{ kv: { value: "MQ==" } }] });
+  expect((await renewed!.next()).value).toMatchObject({ ID: String(id), TTL: "600" });
+});

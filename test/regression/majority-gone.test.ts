@@ -1,0 +1,85 @@
+/** On the bad day the operator must hear which members are missing, not that a time is over. */
+import { expect, test } from "vitest";
+import { type Client, connect, Node } from "../../src/index.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { quorate, Running } from "../support/cli.ts";
+
+const MISSING = "1 of 3 members answers (n2). Nobody can write until n1 or n3 runs";
+
+async function three(): Promise<readonly Node[]> {
+  const names = ["n1", "n2", "n3"];
+  const port = await freeBlock(names.length);
+  const peers = names.map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  return Promise.all(
+    peers.map(({ name, peerUrl }) =>
+      Node.open({ name, peers, listenPeerUrl: peerUrl, listenClientUrl: "ws://127.0.0.1:0" }),
+    ),
+  );
+}
+
+test("without a majority, calls and commands say which members must run", async () => {
+  const [n1, n2, n3] = await three();
+  await using node = n2!;
+  const endpoint = node.clientUrl!;
+  await using remote = await connect({ endpoints: endpoint });
+  const clients = [node.client(), remote];
+  for (const client of clients) await client.put("a", "0");
+  await Promise.all([n1!.close(), n3!.close()]);
+
+  const call = { timeoutMs: 3_000 };
+  const asks: readonly ((client: Client) => Promise<unknown>)[] = [
+    (client) => client.put("a", "1", call),
+    (client) => client.get("a", call),
+    (client) => client.lease.grant(5, call),
+    (client) => client.members.list(call),
+  ];
+  const errors = clients.flatMap((client) =>
+    asks.map((ask) => ask(client).then(String, (error: Error) => error.message)),
+  );
+  for (const message of await Promise.all(errors)) expect(message).toContain(MISSING);
+  const limits = ["--endpoints", endpoint, "--command-timeout", "2s"];
+  const ended = [
+    ["put", "a", "1"],
+    ["get", "a"],
+    ["lock", "a", "true"],
+    ["endpoint", "health", "--cluster"],
+    ["move-leader", "1"],
+    ["member", "add", "n4", "--peer-urls", "ws://127.0.0.1:1"],
+  ].map((words) => quorate([...words, ...limits]));
+  for (const { code, stdout, stderr } of await Promise.all(ended)) {
+    expect(code).not.toBe(0);
+    expect(stdout).toBe("");
+    expect(stderr).toContain(MISSING);
+    expect(stderr).toContain("quorate server --name n1");
+    // The machines may be gone for good.
+    expect(stderr).toContain("docs/operations/deployment.md#the-majority-is-gone");
+  }
+  expect((await quorate(["endpoint", "status", ...limits])).stderr).toContain(MISSING);
+  // These commands wait for the majority, and say so.
+  for (const words of [
+    ["watch", "a"],
+    ["elect", "--listen", "a"],
+  ]) {
+    const running = new Running([...words, ...limits]);
+    await running.until(({ stderr }) => stderr.includes(MISSING));
+    running.child.kill("SIGINT");
+    await running.ended;
+  }
+  // What programs read stays etcd's.
+  const health = ["endpoint", "health", "-w", "json", "--endpoints", endpoint];
+  const { stdout } = await quorate([...health, "--command-timeout", "2s"]);
+  expect(JSON.parse(stdout)).toMatchObject([{ health: false, error: "etcdserver: request timed out" }]);
+});
+
+test("a full store and a missing member: the command says what to do", async () => {
+  await using full = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", quotaBytes: 20_000 });
+  const [n1, n2, n3] = await three();
+  await using one = n1!;
+  await using _two = n2!;
+  await n3!.close();
+  const put = ["put", "a", "x".repeat(30_000), "--endpoints", full.clientUrl!];
+  const add = ["member", "add", "n4", "--peer-urls", "ws://127.0.0.1:1", "--endpoints", one.clientUrl!];
+  const [refused, unhealthy] = await Promise.all([quorate(put), quorate(add)]);
+  expect(refused.stderr).toMatch(/space exceeded .*`quorate compaction REVISION`/);
+  expect(unhealthy.stderr).toMatch(/unhealthy cluster .*`quorate endpoint health --cluster`/);
+});

@@ -1,0 +1,198 @@
+/** A directory says who its member is. The list of members that it is started with is for its first start, and for addresses. */
+import { mkdtemp, rename, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Node, type NodeOptions, restoreSnapshot, StoreError, saveSnapshot } from "../../src/index.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { quorate } from "../support/cli.ts";
+
+type Peers = NonNullable<NodeOptions["peers"]>;
+
+const TIMEOUT_MS = 20_000;
+
+class Town {
+  readonly root: string;
+  readonly all: Peers;
+  readonly #open = new Map<string, Node>();
+
+  constructor(root: string, port: number, size: number) {
+    this.root = root;
+    this.all = Array.from({ length: size }, (_, i) => ({ name: `n${i + 1}`, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  }
+
+  static async plan(size: number): Promise<Town> {
+    const town = new Town(await mkdtemp(join(tmpdir(), "quorate-field-")), await freeBlock(size), size);
+    onTestFinished(async () => {
+      await town.stop();
+      await rm(town.root, { recursive: true, force: true, maxRetries: 5 });
+    });
+    return town;
+  }
+
+  dir(name: string): string {
+    return join(this.root, name);
+  }
+
+  /** Started with these members in its list. */
+  async start(name: string, peers: Peers, more: NodeOptions = {}): Promise<Node> {
+    const listenPeerUrl = this.all.find((peer) => peer.name === name)!.peerUrl;
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const node = await Node.open({ name, peers, dir: this.dir(name), listenPeerUrl, signal, ...more });
+    this.#open.set(name, node);
+    return node;
+  }
+
+  async begin(size: number): Promise<readonly Node[]> {
+    const peers = this.all.slice(0, size);
+    const nodes = await Promise.all(peers.map(({ name }) => this.start(name, peers)));
+    await nodes[0]!.client().put("a", "1", { timeoutMs: TIMEOUT_MS });
+    return nodes;
+  }
+
+  async stop(...names: readonly string[]): Promise<void> {
+    const going = names.length > 0 ? names : [...this.#open.keys()];
+    await Promise.all(going.map((name) => this.#open.get(name)?.close({ handOver: false })));
+    for (const name of going) this.#open.delete(name);
+  }
+
+  async add(at: Node, name: string): Promise<void> {
+    const { peerUrl } = this.all.find((peer) => peer.name === name)!;
+    await vi.waitFor(() => at.client().members.add([peerUrl]), { timeout: TIMEOUT_MS, interval: 200 });
+  }
+}
+
+const valueAt = async (node: Node): Promise<string | undefined> =>
+  (await node.client().get("a", { timeoutMs: TIMEOUT_MS })).kvs[0]?.text();
+
+async function refusal(opening: Promise<Node>): Promise<string> {
+  const error = await opening.then(
+    () => undefined,
+    (reason: unknown) => reason,
+  );
+  return StoreError.is(error) ? `${error.code} ${error.message}` : String(error);
+}
+
+test("a list brought up to date after `member add` starts old members and the new one, then and later", async () => {
+  const town = await Town.plan(3);
+  const [first] = await town.begin(2);
+  await town.add(first!, "n3");
+  await town.stop();
+  for (let round = 0; round < 2; round++) {
+    const nodes = await Promise.all(town.all.map(({ name }) => town.start(name, town.all)));
+    expect(await Promise.all(nodes.map(valueAt))).toEqual(["1", "1", "1"]);
+    await town.stop();
+  }
+}, 60_000);
+
+test("a shorter list, and one with a stranger in it, start a healthy member too", async () => {
+  const town = await Town.plan(4);
+  await town.begin(3);
+  await town.stop();
+  const two = await Promise.all(["n1", "n2"].map((name) => town.start(name, town.all.slice(0, 2))));
+  expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
+  expect(await valueAt(await town.start("n3", town.all))).toBe("1");
+  // The stranger itself is told how it could belong to the cluster, also with a list that does not have it.
+  expect(await refusal(town.start("n4", town.all.slice(0, 3)))).toMatch(
+    /BAD_CONFIG .*`quorate member add n4` .* this list$/,
+  );
+  expect(await refusal(town.start("n4", town.all))).toMatch(/BAD_CONFIG .*`quorate member add n4 --peer-urls ws:/);
+}, 60_000);
+
+test("a member that was removed and added again under its name starts as before, also after a move of all addresses", async () => {
+  const town = await Town.plan(3);
+  const [first] = await town.begin(3);
+  await town.stop("n3");
+  await rm(town.dir("n3"), { recursive: true });
+  expect(await refusal(town.start("n3", town.all))).toMatch(/^MEMBER_DATA_LOST .*`quorate member replace n3/);
+
+  const { members } = await first!.client().members.list();
+  await first!.client().members.remove(members.find(({ name }) => name === "n3")!.id);
+  expect(await refusal(town.start("n3", town.all))).toMatch(/^MEMBER_REMOVED .*`quorate member add n3/);
+  await town.add(first!, "n3");
+  expect(await valueAt(await town.start("n3", town.all))).toBe("1");
+  await town.stop();
+
+  const port = await freeBlock(3);
+  const moved = town.all.map(({ name }, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const open = (name: string, i: number) => town.start(name, moved, { listenPeerUrl: moved[i]!.peerUrl });
+  // Without the first one: the others must find each other by themselves.
+  const two = await Promise.all([open("n2", 1), open("n3", 2)]);
+  expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
+}, 60_000);
+
+test("another member's directory is refused by name", async () => {
+  const town = await Town.plan(3);
+  const [first] = await town.begin(2);
+  await town.add(first!, "n3");
+  const third = await town.start("n3", town.all);
+  const names = (): readonly string[] => third.members.map(({ name }) => name).sort();
+  await vi.waitFor(() => expect(names()).toEqual(["n1", "n2", "n3"]), TIMEOUT_MS);
+  await town.stop();
+  await rename(town.dir("n3"), town.dir("other"));
+  await rename(town.dir("n1"), town.dir("n3"));
+  await rename(town.dir("other"), town.dir("n1"));
+  expect(await refusal(town.start("n1", town.all))).toMatch(/^DATA_DIR_MISMATCH .*n3/);
+  expect(await refusal(town.start("n3", town.all))).toMatch(/^DATA_DIR_MISMATCH .*n1/);
+}, 60_000);
+
+test("a member that was not restored with its cluster does not serve an empty store", async () => {
+  const town = await Town.plan(3);
+  const file = join(town.root, "a.snap");
+  const old = await Node.open();
+  await old.client().put("a", "1");
+  await saveSnapshot(old.client(), file);
+  await old.close();
+  const token = "restored";
+  for (const name of ["n1", "n2"]) await restoreSnapshot({ file, name, peers: town.all, token, dir: town.dir(name) });
+  const two = await Promise.all(["n1", "n2"].map((name) => town.start(name, town.all, { token })));
+  expect(await refusal(town.start("n3", town.all, { token }))).toMatch(/^MEMBER_DATA_LOST /);
+  expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
+}, 60_000);
+
+test("a member without an address for others refuses a second one, which could never reach it", async () => {
+  await using node = await Node.open();
+  const client = node.client();
+  const added = client.members.add(["ws://127.0.0.1:1"]);
+  await expect(added).rejects.toThrow("start it again with --listen-peer-url");
+  await client.put("a", "1");
+});
+
+test("the second member was added with a wrong address: the steps in docs/operations/troubleshooting.md bring it in", async () => {
+  const town = await Town.plan(3);
+  const [first, second, wrong] = town.all.map(({ peerUrl }) => peerUrl);
+  const open = (name: string, listenPeerUrl: string, more: NodeOptions = {}): Promise<Node> =>
+    town.start(name, town.all.slice(0, 1), { listenPeerUrl, listenClientUrl: "ws://127.0.0.1:0", ...more });
+  const { member } = await (await open("n1", first!)).client().members.add([wrong!]);
+  await town.stop();
+  const again = await open("n1", first!, { reroute: { [wrong!]: second! } });
+  const join = { endpoints: again.clientUrl! };
+  const added = await open("n2", second!, { peers: undefined, join, advertisePeerUrl: wrong! });
+  await added.client().members.update(member!.id, [second!], { timeoutMs: TIMEOUT_MS });
+  await town.stop();
+  const both = await Promise.all([open("n1", first!), open("n2", second!, { peers: undefined, join })]);
+  await both[0]!.client().put("a", "1", { timeoutMs: TIMEOUT_MS });
+  expect(await valueAt(both[1]!)).toBe("1");
+}, 60_000);
+
+test("if a machine has a new name, the error says how its member goes on with its data", async () => {
+  const town = await Town.plan(2);
+  await town.begin(2);
+  await town.stop();
+  const renamed = town.all.map(({ peerUrl }, i) => ({ name: `web${i + 1}`, peerUrl }));
+  const dir = town.dir("n1");
+  const opening = town.start("n1", renamed, { name: "web1", dir });
+  expect(await refusal(opening)).toMatch(/^DATA_DIR_MISMATCH .*To go on with its data, start it as n1/);
+}, 60_000);
+
+test("a script that adds a member again, because its first run was interrupted, hears how to go on", async () => {
+  const town = await Town.plan(2);
+  const node = await town.start("n1", town.all.slice(0, 1), { listenClientUrl: "ws://127.0.0.1:0" });
+  const [, { peerUrl }] = town.all as [Peers[0], Peers[0]];
+  const learner = ["--learner", "--endpoints", node.clientUrl!];
+  const add = ["member", "add", "n2", "--peer-urls", peerUrl, ...learner];
+  expect(await quorate(add)).toMatchObject({ code: 0 });
+  expect((await quorate(add)).stderr).toContain("if it is unstarted, it only has to be started");
+  const replace = await quorate(["member", "replace", "n2", "--endpoints", node.clientUrl!]);
+  expect(replace.stderr).toContain(`${peerUrl} which has never run`);
+}, 60_000);

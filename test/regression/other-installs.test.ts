@@ -1,0 +1,77 @@
+/** The package where it lies in archives, in one file with the program, and where the program may not read other files. */
+import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { build } from "esbuild";
+import { expect, it } from "vitest";
+import { temporaryDir } from "../support/directory.ts";
+import { ROOT, run, withPackages } from "../support/packages.ts";
+import { installed, nodeOf } from "../support/registry.ts";
+
+const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
+const PATIENT = { timeout: 600_000 };
+
+// Packages lie in archives, and Yarn replaces Node's functions for files by its own.
+it("installed by Yarn, as it does by default", PATIENT, async ({ skip }) => {
+  const tools = await installed("@yarnpkg/cli-dist@4.18.1");
+  if (tools === undefined) return skip("needs Yarn from npm's registry");
+  const dir = temporaryDir();
+  const yarn = (...args: readonly string[]) =>
+    run(dir, "node", join(tools, "node_modules/@yarnpkg/cli-dist/bin/yarn.js"), ...args);
+  const setting = async (name: string): Promise<string> => (await run(dir, "npm", "config", "get", name)).trim();
+  const [registry, authorities] = [await setting("registry"), await setting("cafile")];
+  const options = {
+    npmRegistryServer: registry.replace(/\/$/, ""),
+    unsafeHttpWhitelist: ["*"],
+    ...(authorities === "null" ? {} : { httpsCaFilePath: authorities }),
+    enableGlobalCache: false,
+    enableTelemetry: false,
+    enableImmutableInstalls: false,
+  };
+  // JSON is YAML too.
+  writeFileSync(join(dir, ".yarnrc.yml"), JSON.stringify(options));
+  writeFileSync(join(dir, "yarn.lock"), "");
+  await run(ROOT, "npm", "pack", "--ignore-scripts", "--pack-destination", dir);
+  const file = readdirSync(dir).find((name) => name.endsWith(".tgz"));
+  writeFileSync(join(dir, "package.json"), JSON.stringify({ dependencies: { quorate: `file:${file}` } }));
+  await yarn("install");
+  cpSync(PROGRAM, join(dir, "program.mjs"));
+  const manifest = (await yarn("node", "-p", 'require.resolve("quorate/package.json")')).trim();
+  const printed = await yarn("node", "program.mjs", join(dirname(manifest), "dist/cli/main.js"));
+  expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
+});
+
+it("in a single executable file, with `level` beside it", PATIENT, async ({ skip }) => {
+  const node = await nodeOf("26.15.1");
+  if (node === undefined) return skip("needs Node.js 26 from npm's registry");
+  const [source, dir] = [temporaryDir(), temporaryDir()];
+  withPackages(source, "quorate");
+  cpSync(PROGRAM, join(source, "program.mjs"));
+  const main = join(source, "bundle.cjs");
+  await build({
+    ...{ entryPoints: [join(source, "program.mjs")], outfile: main, bundle: true, platform: "node", format: "cjs" },
+    external: ["level"],
+  });
+  const output = join(dir, "program");
+  writeFileSync(join(source, "sea.json"), JSON.stringify({ main, output, disableExperimentalSEAWarning: true }));
+  await run(source, node, "--build-sea", "sea.json");
+  mkdirSync(join(dir, "node_modules"));
+  symlinkSync(join(ROOT, "node_modules/level"), join(dir, "node_modules/level"));
+  expect(await run(temporaryDir(), output)).toBe("watched built\ndata built\nrestored built\n");
+});
+
+it("in a program that may read only itself (`node --permission`)", PATIENT, async ({ skip }) => {
+  const node = await nodeOf("26.15.1");
+  if (node === undefined) return skip("needs Node.js 26 from npm's registry");
+  const dir = temporaryDir();
+  withPackages(dir, "quorate");
+  const program = `import { connect, Node } from "quorate";
+    const member = await Node.open({ listenClientUrl: "http://127.0.0.1:0" });
+    const client = await connect({ endpoints: member.clientUrl });
+    await client.put("greeting", "hello");
+    console.log(await client.getText("greeting"), (await fetch(new URL("/metrics", member.clientUrl.replace("ws:", "http:")))).status);
+    await client.close();
+    await member.close();`;
+  writeFileSync(join(dir, "program.mjs"), program);
+  const rights = [ROOT, dir].map((path) => `--allow-fs-read=${path}`);
+  expect(await run(dir, node, "--permission", "--allow-net", ...rights, "program.mjs")).toBe("hello 200\n");
+});

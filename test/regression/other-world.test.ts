@@ -1,0 +1,18 @@
+/** A program that test runners load into a world of its own hears the same errors as outside, and may use Node's buffers. */
+import { spawnSync } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { expect, test } from "vitest";
+
+const PROGRAM = fileURLToPath(new URL("../support/other-world.mjs", import.meta.url));
+
+test.each(["errors", "bytes"])("where %s are of other classes than Node's", (what) => {
+  const { stdout, stderr } = spawnSync(process.execPath, ["--experimental-vm-modules", PROGRAM, what], {
+    encoding: "utf8",
+    timeout: 60_000,
+  });
+  const heard: Record<string, [string, string]> = JSON.parse(stdout || JSON.stringify({ stderr: [stderr, ""] }));
+  expect(Object.keys(heard).length).toBe(6);
+  for (const [way, [outside, inside]] of Object.entries(heard)) expect(inside, way).toBe(outside);
+  expect(heard["a port that is taken"]![0]).toBe("ADDRESS_IN_USE");
+  expect(heard["a directory in use"]![0]).toBe("DATA_DIR_IN_USE");
+});

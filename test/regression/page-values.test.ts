@@ -1,0 +1,123 @@
+/** The page shows values as they are stored, says what it leaves out, and reads no more than it shows. */
+import { beforeAll, describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { shown } from "../../src/ui/text.ts";
+import { BROWSER, requireBrowser, sharedBrowser, translate } from "../support/browser.ts";
+import { built } from "../support/build.ts";
+import { openNode } from "../support/node.ts";
+
+const browser = sharedBrowser();
+requireBrowser();
+beforeAll(() => void built());
+
+describe("a JSON value", () => {
+  const lines = (json: string): string[] => shown(encodeUtf8("a"), encodeUtf8(json)).text.split("\n");
+
+  test("keeps its digits and the order of its fields", () => {
+    expect(lines('{"chat":-1001234567890123457,"version":1.10,"20":"b","3":[],"e":{}}')).toEqual([
+      "{",
+      '  "chat": -1001234567890123457,',
+      '  "version": 1.10,',
+      '  "20": "b",',
+      '  "3": [],',
+      '  "e": {}',
+      "}",
+    ]);
+  });
+
+  test("hides secrets, also lists of them and passwords in addresses", () => {
+    expect(lines('[{"tokens":[{"a":1},"}"],"b":"x"},"postgres://shop:hunter2@db/shop"]')).toEqual([
+      "[",
+      "  {",
+      '    "tokens": "••••••••",',
+      '    "b": "x"',
+      "  },",
+      '  "postgres://shop:••••••••@db/shop"',
+      "]",
+    ]);
+    const settings = shown(encodeUtf8("a"), encodeUtf8("url: postgres://shop:hunter2@db"));
+    expect(settings).toEqual({ text: "url: postgres://shop:••••••••@db", isHushed: true });
+    const among = shown(encodeUtf8("a"), encodeUtf8('["host=db password=hunter2 port=1"]'));
+    expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isHushed: true });
+  });
+
+  test.each(["x", " ", "\n", "a=", "://a:", '"'])("a megabyte of %j takes no minute", (part) => {
+    const value = encodeUtf8(part.repeat(1_000_000 / part.length));
+    const before = process.cpuUsage();
+    shown(encodeUtf8("a"), value);
+    expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
+  });
+});
+
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
+  test("a long value is cut with a word", async () => {
+    const node = await openNode();
+    await node.client().put("long", "x".repeat(70_000));
+    await node.client().put("blob", new Uint8Array(9_000));
+    const page = await browser.page();
+    const at = `${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/`;
+    await page.goto(`${at}long`);
+    await page.getByText("only the first 65,536 of 70,000 letters").waitFor();
+    await page.goto(`${at}blob`);
+    await page.getByText("only the first 4,096 of 9,000 bytes").waitFor();
+  });
+
+  test("after a translation, the page still shows new values and the next leader", async () => {
+    const port = await freeBlock(2);
+    const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+    const nodes = await Promise.all(
+      peers.map(({ name, peerUrl }) => openNode({ name, peers, listenPeerUrl: peerUrl })),
+    );
+    const client = nodes[0]!.client();
+    await client.put("price", "old", { timeoutMs: 60_000 });
+    const { members } = await client.vitals();
+    const leader = members.find(({ now }) => now?.isLeader === 1)!.member.id;
+    const [first, next] = nodes[0]!.id === leader ? nodes : nodes.toReversed();
+    const at = `${nodes[0]!.clientUrl!.replace("ws:", "http:")}/ui/#`;
+    const [values, cluster] = [await browser.page(), await browser.page()];
+    await values.goto(`${at}/keys/price`);
+    await cluster.goto(`${at}/cluster`);
+    const value = values.getByLabel("The value", { exact: true });
+    await value.getByText("old").waitFor();
+    await cluster.getByText(`${first!.name} leads.`).waitFor();
+    for (const page of [values, cluster]) await translate(page);
+    await client.put("price", "new");
+    await first!.client().moveLeader(next!.id);
+    await value.getByText("new").waitFor();
+    await cluster.getByText(`${next!.name} leads.`).waitFor();
+    expect(await value.textContent()).toBe("new");
+    // The page forbids it. Without that, a browser would replace the texts that the page changes later.
+    await values.evaluate('document.documentElement.removeAttribute("translate")');
+    expect(await translate(values)).toBeGreaterThan(10);
+  });
+
+  test("lists that are cut say so", async () => {
+    const node = await openNode();
+    for (let i = 0; i < 52; i++) {
+      const { id: lease } = await node.client().lease.grant(600);
+      await node.client().put(`jobs/${i}/${BigInt.asUintN(64, lease).toString(16)}`, "", { lease });
+    }
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
+    await page.getByText("2 more locks or elections are not shown.").waitFor();
+    await page.getByText("2 more leases end later.").waitFor();
+  });
+
+  test("a key that is written often is read as far as it is shown", async () => {
+    const node = await openNode();
+    const client = node.client();
+    for (let i = 1; i <= 1_000; i++) await client.put("state", `${i}`.padEnd(1_000, "x"));
+    const page = await browser.page();
+    let bytes = 0;
+    page.on("websocket", (socket) => {
+      socket.on("framereceived", ({ payload }) => {
+        bytes += payload.length;
+      });
+    });
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/state`);
+    for (let i = 0; i < 9; i++) await page.getByRole("button", { name: "Show older changes" }).click();
+    await page.getByText("version 901", { exact: true }).waitFor();
+    expect(bytes).toBeLessThan(400_000);
+  });
+});

@@ -1,0 +1,76 @@
+/** What a member writes holds every key and value: other users of the machine have no business there. */
+import { chmodSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { join, relative } from "node:path";
+import { expect, it } from "vitest";
+import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
+import { startCluster } from "../support/cli.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+/** Everything at and below `path` that another user could read, list or change. */
+function open(path: string, from: string = path): string[] {
+  const { mode } = lstatSync(path);
+  const own = (mode & 0o077) === 0 ? [] : [`${relative(from, path) || "."} ${(mode & 0o777).toString(8)}`];
+  const isDirectory = (mode & 0o040000) !== 0;
+  return own.concat(isDirectory ? readdirSync(path).flatMap((name) => open(join(path, name), from)) : []);
+}
+
+it("a member's directory is closed to others while it runs and after it", async () => {
+  const dir = join(temporaryDir(), "deep", "data");
+  const node = await Node.open({ dir });
+  await node.client().put("a", "1");
+  expect(open(join(dir, ".."))).toEqual([]);
+  await node.close();
+  expect(open(join(dir, ".."))).toEqual([]);
+});
+
+it("a directory from before is closed when the member opens it", async () => {
+  const dir = join(temporaryDir(), "data");
+  await (await Node.open({ dir })).close();
+  for (const name of readdirSync(dir, { recursive: true, encoding: "utf8" })) {
+    const path = join(dir, name);
+    chmodSync(path, lstatSync(path).isDirectory() ? 0o755 : 0o644);
+  }
+  await (await Node.open({ dir })).close();
+  expect(open(dir)).toEqual([]);
+});
+
+it("whoever shares the directory itself is warned, and keeps it so", async () => {
+  const dir = join(temporaryDir(), "data");
+  mkdirSync(dir);
+  chmodSync(dir, 0o755);
+  const warnings: string[] = [];
+  const ignore = (): void => {};
+  const log = {
+    debug: ignore,
+    info: ignore,
+    warn: (_: object, text: string) => void warnings.push(text),
+    error: ignore,
+  };
+  await (await Node.open({ dir, log })).close();
+  expect(open(dir)).toEqual([". 755"]);
+  expect(warnings).toEqual([expect.stringContaining("chmod 700")]);
+});
+
+it("a snapshot and what is restored from it are closed to others", async () => {
+  const dir = temporaryDir();
+  const file = join(dir, "backup.snap");
+  writeFileSync(`${file}.part`, "left over", { mode: 0o644 });
+  await using node = await Node.open({});
+  await node.client().put("a", "x".repeat(1_000_000));
+  await saveSnapshot(node.client(), file);
+  await restoreSnapshot({ file, dir: join(dir, "restored") });
+  expect(open(dir)).toEqual([]);
+});
+
+it("`quorate cluster` leaves nothing open, whatever is written meanwhile", async () => {
+  const dir = join(temporaryDir(), "data");
+  const { launcher, endpoints } = await startCluster(dir, "--nodes", "1", "--flush-interval-ms", "100");
+  const { connect } = await import("../../src/index.ts");
+  await using client = await connect({ endpoints: [endpoints] });
+  // Enough for LevelDB to begin new files.
+  for (let i = 0; i < 24; i++) await client.put(`k${i}`, "x".repeat(1_000_000));
+  expect(open(dir)).toEqual([]);
+  launcher.kill("SIGTERM");
+  await launcher.ended;
+  expect(open(dir)).toEqual([]);
+});

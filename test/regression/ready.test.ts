@@ -1,0 +1,67 @@
+/** What a member and a cluster say of themselves when they start. */
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { expect, it, onTestFinished } from "vitest";
+import { quorate, start, startCluster, temporaryDir } from "../support/cli.ts";
+
+/** Listens until the test ends, or until it is told to stop. */
+async function listener(port = 0): Promise<{ readonly port: number; close(): Promise<void> }> {
+  const server = createServer((socket) => socket.destroy());
+  await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
+  const close = async (): Promise<void> => {
+    if (server.listening) await new Promise((resolve) => server.close(resolve));
+  };
+  onTestFinished(close);
+  const address = server.address();
+  return { port: typeof address === "object" && address !== null ? address.port : 0, close };
+}
+
+interface News {
+  readonly event: string;
+  readonly majorityOf?: readonly string[];
+  readonly clientUrl: string;
+}
+
+it("a member says that it waits for a majority, and is ready once there is one, in text and in JSON", async () => {
+  const taken = await Promise.all([listener(), listener(), listener()]);
+  const cluster = taken.map(({ port }, i) => `n${i + 1}=ws://127.0.0.1:${port}`).join(",");
+  // Each port stays taken until its member starts, or a member of another test could answer there.
+  await taken[0].close();
+  const dir = temporaryDir();
+  const run = (name: string, ...flags: string[]) =>
+    start([
+      ...["server", "--name", name, "--dir", join(dir, name), "--initial-cluster", cluster, "--skip-wait-for-peers"],
+      ...["--listen-client-url", "ws://127.0.0.1:0", ...flags],
+    ]);
+  const first = run("n1");
+  await first.until(({ stderr }) => stderr.includes("clients ws://"));
+  expect(first.stderr).toContain("n1 waits for a majority of n1, n2, n3");
+  expect(first.stderr).not.toContain("ready");
+  first.kill("SIGKILL");
+  await first.ended;
+
+  const again = run("n1", "--json");
+  const said = (): News[] =>
+    again.stdout.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line) as News]));
+  await again.until(({ stdout }) => stdout.includes("\n"));
+  const { clientUrl } = said()[0]!;
+  expect(said()).toMatchObject([{ event: "waiting", majorityOf: ["n1", "n2", "n3"] }]);
+  await taken[1].close();
+  const second = run("n2");
+  await again.until(({ stdout }) => stdout.split("\n").length > 2);
+  expect(said()).toMatchObject([{ event: "waiting" }, { event: "ready", name: "n1", clientUrl }]);
+  await second.until(({ stderr }) => stderr.includes("n2 ready"));
+});
+
+it("a cluster whose port another program has taken names the port, not its directory", async () => {
+  const dir = temporaryDir();
+  const { launcher, ready } = await startCluster(dir, "--nodes", "1");
+  launcher.kill("SIGTERM");
+  await launcher.ended;
+  const port = Number(new URL(ready.members[0]!.clientUrl).port);
+  await listener(port);
+  const { code, stderr } = await quorate(["cluster", "--dir", dir, "--nodes", "1", "--base-port", String(port)]);
+  expect(code).not.toBe(0);
+  expect(stderr).toContain(`the address 127.0.0.1:${port} is in use`);
+  expect(stderr).not.toContain("directory");
+});

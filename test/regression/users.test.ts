@@ -1,0 +1,379 @@
+/**
+ * A cluster with users: a user sees what it may see, although other users have keys and leases too.
+ */
+import { execFile } from "node:child_process";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
+import type { ReadableStream } from "node:stream/web";
+import { Etcd3 } from "etcd3";
+import type { Page } from "playwright-core";
+import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
+import { leaseId } from "../../src/base/ids.ts";
+import { type Client, type Node, type NodeOptions, op, takeLock } from "../../src/index.ts";
+import { BROWSER, requireBrowser, sharedBrowser } from "../support/browser.ts";
+import { built } from "../support/build.ts";
+import { MAIN, quorate, start, temporaryDir } from "../support/cli.ts";
+import { GrpcClient } from "../support/grpc-client.ts";
+import { jwtKeyFile, signed } from "../support/jwt.ts";
+import { openClient, openNode } from "../support/node.ts";
+import { enableUsers, grant, PASSWORD } from "../support/users.ts";
+
+/** A member whose user `ann` may use the keys below `shop/`. */
+async function member(
+  options: NodeOptions = {},
+): Promise<{ readonly root: Client; readonly ann: Client; readonly node: Node }> {
+  const node = await openNode(options);
+  const root = node.client();
+  await enableUsers(root, { ann: "shop/" });
+  return { node, root, ann: node.client({ user: "ann" }) };
+}
+
+test("a user sees its own leases, and those with a key that it may read", async () => {
+  const { root, ann } = await member();
+  await root.lease.grant(900, { id: leaseId(1) });
+  for (const key of ["secret/1", "shop/1", "shop/2"]) await root.put(key, "", { lease: leaseId(1) });
+  await ann.lease.grant(800, { id: leaseId(2) });
+  await ann.lease.grant(700, { id: leaseId(3) });
+  await ann.put("shop/3", "", { lease: leaseId(3) });
+  // More than one answer has, and all of them end first.
+  const foreign = Array.from({ length: 1_100 }, (_, i) => root.lease.grant(100, { id: leaseId(10 + i) }));
+  await Promise.all(foreign);
+  await root.put("secret/2", "", { lease: leaseId(10) });
+
+  const { leases, more } = await ann.lease.details({ by: "end" });
+  expect(leases.map(({ id, keys, key }) => [id, keys, key && decodeUtf8(key)])).toEqual([
+    [3n, 1, "shop/3"],
+    [2n, 0, undefined],
+    [1n, 2, "shop/1"],
+  ]);
+  expect(more).toBe(false);
+  const page = await ann.lease.details({ limit: 1, after: leaseId(1) });
+  expect([page.leases.map(({ id }) => id), page.more]).toEqual([[2n], true]);
+  expect((await ann.lease.list()).leases).toEqual([1n, 2n, 3n]);
+  expect((await root.lease.list()).leases).toHaveLength(1_103);
+});
+
+test("a user can watch everything that it may read", async () => {
+  const { root, ann } = await member();
+  await using watch = ann.watch("", { prefix: true, onlyReadable: true });
+  await watch.opened();
+  const next = async (): Promise<readonly string[]> => {
+    const { value } = await watch.next();
+    return value!.events.map(({ kv }) => decodeUtf8(kv.key));
+  };
+  await root
+    .txn()
+    .then(...["secret/1", "shop/1", "war/1"].map((key) => op.put(key, "")))
+    .commit();
+  expect(await next()).toEqual(["shop/1"]);
+  // A new right counts at once, and the watch goes on.
+  await root.put("war/2", "");
+  await grant(root, "ann", "war/");
+  await root.put("war/3", "");
+  expect(await next()).toEqual(["war/3"]);
+});
+
+test.each(["quorate", "etcd"] as const)(
+  "a running program takes a new password, and keeps its lock and its watch (protocol of %s)",
+  async (protocol) => {
+    const { node, root } = await member();
+    let secret = PASSWORD;
+    const client = await openClient({
+      ...{ endpoints: new URL(node.clientUrl!).host, protocol, username: "ann" },
+      // As if it came from a file.
+      password: () => `${secret}\n`,
+    });
+    const lock = await takeLock(client, "shop/job", { ttl: 5 });
+    const watch = client.watch("shop/1");
+    await watch.opened();
+    secret = "another";
+    await root.request({ kind: "userChangePassword", name: "ann", password: secret });
+    await client.put("shop/1", "news");
+    expect((await watch.next()).value!.events[0]!.kv.text()).toBe("news");
+    expect(await lock.release()).toBe(true);
+  },
+);
+
+test("a token is valid although the clock of its service is a second ahead", async () => {
+  const { node } = await member({ jwtKeyFile: jwtKeyFile() });
+  const now = Date.now() / 1_000;
+  const token = signed({ username: "ann", nbf: now + 1, exp: now + 60 });
+  const client = await openClient({ endpoints: new URL(node.clientUrl!).host, token });
+  expect((await client.get("shop/1")).count).toBe(0);
+});
+
+test("a refusal names the right that is missing, and etcd's clients get etcd's text", async () => {
+  const { node, root, ann } = await member();
+  const key = encodeUtf8("jobs/nightly");
+  await root.request({ kind: "roleGrantPermission", name: "ann", permission: { type: "readwrite", key } });
+  const needs = (lack: string): object => ({
+    code: "PERMISSION_DENIED",
+    message: `etcdserver: permission denied: the user ann needs ${lack}`,
+  });
+  const ownPlace = expect.stringMatching(/ needs the right to read the key "jobs\/nightly\/[0-9a-f]+"$/);
+  await expect(takeLock(ann, "jobs/nightly")).rejects.toMatchObject({ message: ownPlace });
+  const read = needs('the right to read all keys that begin with "jobs/"');
+  await expect(ann.get("jobs/", { prefix: true })).rejects.toMatchObject(read);
+  await expect(ann.watch("jobs/", { prefix: true }).next()).rejects.toMatchObject(read);
+  await expect(ann.put("jobs/other", "")).rejects.toMatchObject(needs('the right to write the key "jobs/other"'));
+  await expect(ann.request({ kind: "userList" })).rejects.toMatchObject(needs("the role root"));
+  const { host } = new URL(node.clientUrl!);
+  const npm = new Etcd3({ hosts: host, auth: { username: "ann", password: PASSWORD } });
+  onTestFinished(() => npm.close());
+  await expect(npm.put("jobs/other").value("")).rejects.toThrow(/: etcdserver: permission denied$/);
+});
+
+test("`quorate mirror` and `diff` need no right outside of their prefix, and each cluster has its own user", async () => {
+  const [from, to] = await Promise.all([member(), member()]);
+  await to.root.request({ kind: "userChangePassword", name: "ann", password: "another" });
+  for (const key of ["shop/1", "war/1"]) await from.root.put(key, "");
+  const clusters = ["--from", new URL(from.node.clientUrl!).host, "--to", new URL(to.node.clientUrl!).host];
+  const users = ["--user", `ann:${PASSWORD}`, "--to-user", "ann:another", "--prefix", "shop/"];
+  const mirror = start(["mirror", ...clusters, ...users]);
+  await mirror.until(({ stdout }) => stdout.includes("copied 1 keys"));
+  expect((await to.root.get("shop/1")).count).toBe(1);
+  expect(await quorate(["diff", ...clusters, ...users])).toMatchObject({ code: 0, stderr: "" });
+});
+
+test("a user without the right to read may write keys with a time to live", async () => {
+  const { node, root } = await member();
+  const [key, rangeEnd] = ["log/", "log0"].map(encodeUtf8) as [Uint8Array, Uint8Array];
+  await root.request({ kind: "roleGrantPermission", name: "ann", permission: { type: "write", key, rangeEnd } });
+  const ann = node.client({ user: "ann" });
+  for (const value of ["1", "2"]) await ann.put("log/1", value, { ttl: 60 });
+  const [kv] = (await root.get("log/1")).kvs;
+  expect(kv!.text()).toBe("2");
+  expect((await root.lease.timeToLive(kv!.lease)).ttl).toBeGreaterThan(0);
+});
+
+test("a password may end with a line break, and `ps` does not show it", async () => {
+  const { node, root } = await member();
+  const at = ["--endpoints", new URL(node.clientUrl!).host];
+  const env = { QUORATE_USER: "ann\n", QUORATE_PASSWORD: `${PASSWORD}\n` };
+  expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
+  const watch = start([...at, "--user", `ann:${PASSWORD}`, "watch", "shop/1"]);
+  await expect.poll(async () => (await root.vitals()).members[0]!.now!.watchers).toBe(1);
+  const shown = readFileSync(`/proc/${watch.child.pid}/cmdline`, "utf8");
+  expect(shown).toContain("watch shop/1");
+  expect(shown).not.toContain(PASSWORD);
+});
+
+test("whoever grants `shop/*` or `shop/` hears that this is a single key", async () => {
+  const { node } = await member();
+  const grant = ["--endpoints", new URL(node.clientUrl!).host, "role", "grant-permission", "ann", "read"];
+  const env = { QUORATE_USER: `root:${PASSWORD}` };
+  const all = "for all keys that begin with war/, grant war/ with --prefix";
+  for (const key of ["war/*", "war/"]) {
+    const stderr = `warning: this is only the key ${key}; ${all}\n`;
+    expect(await quorate([...grant, key], { env })).toMatchObject({ code: 0, stdout: "Role ann updated\n", stderr });
+  }
+  expect(await quorate([...grant, "war/", "--prefix"], { env })).toMatchObject({ code: 0, stderr: "" });
+});
+
+const NEEDS_USER = "this cluster has users: give `--user NAME`, or set QUORATE_USER";
+
+test("a command without a user says how to give one", async () => {
+  const { node } = await member();
+  const at = ["--endpoints", new URL(node.clientUrl!).host];
+  const [get, status, lease] = await Promise.all([
+    quorate([...at, "get", "shop/1"]),
+    quorate([...at, "endpoint", "status"]),
+    quorate([...at, "lease", "revoke", "1"]),
+  ]);
+  expect(get).toMatchObject({ code: 1, stderr: `Error: ${NEEDS_USER}\n` });
+  expect(status).toMatchObject({ code: 1, stderr: expect.stringContaining(NEEDS_USER) });
+  expect(lease).toMatchObject({ code: 1, stderr: expect.stringContaining(NEEDS_USER) });
+  const env = { QUORATE_USER: `ann:${PASSWORD}` };
+  expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
+});
+
+test("health checks in `deploy` go on when the users are switched on", async () => {
+  const { node } = await member();
+  const [, docker = ""] = /HEALTHCHECK .* CMD (\[.*\])/.exec(readFileSync("deploy/Dockerfile", "utf8")) ?? [];
+  const [, kubernetes = ""] = /command: \[(.*)\]/.exec(readFileSync("deploy/kubernetes/quorate.yaml", "utf8")) ?? [];
+  const checks = [JSON.parse(docker) as string[], kubernetes.split(", ")];
+  const env = { QUORATE_ENDPOINTS: new URL(node.clientUrl!).host };
+  for (const [program, ...args] of checks) {
+    expect(program).toBe("quorate");
+    expect(await quorate(args, { env }), args.join(" ")).toMatchObject({ code: 0, stderr: "" });
+  }
+  await node.close({ handOver: false });
+  for (const [, ...args] of checks) expect((await quorate(args, { env })).code, args.join(" ")).not.toBe(0);
+});
+
+test("the backup of `deploy/systemd` gets its user as the guide says, and the member knows of the backup", async () => {
+  const { node, root } = await member();
+  const guide = readFileSync("docs/operations/deployment.md", "utf8");
+  const unit = readFileSync("deploy/systemd/quorate-backup.service", "utf8");
+  const [, variable = "", file = ""] = /echo (QUORATE_USER=\S+) > (\S+)\)/.exec(guide) ?? [];
+  expect(unit).toContain(`\nEnvironmentFile=-${file}\n`);
+  const [, name = "", password = ""] = /=(\w+):(.+)$/.exec(variable) ?? [];
+  await root.request({ kind: "userAdd", name, password });
+  await root.request({ kind: "userGrantRole", name, role: "root" });
+
+  const dir = temporaryDir();
+  writeFileSync(join(dir, "quorate"), `#!/bin/sh\nexec "${process.execPath}" "${MAIN}" "$@"\n`, { mode: 0o755 });
+  const [, line = ""] = /^ExecStart=\/bin\/sh -c '(.*)'$/m.exec(unit) ?? [];
+  const script = line
+    .replaceAll("$$", "$")
+    .replaceAll("%%", "%")
+    .replace("127.0.0.1:7400", new URL(node.clientUrl!).host)
+    .replace("/var/lib/quorate/backups", dir);
+  const backUp = (env: Readonly<Record<string, string>>): Promise<string> =>
+    new Promise((resolve) => {
+      const environment = { PATH: `${dir}:/usr/bin:/bin`, ...env };
+      execFile("/bin/sh", ["-c", script], { env: environment }, (_, __, stderr) => resolve(stderr));
+    });
+  expect(await backUp({})).toContain(NEEDS_USER);
+  expect(await backUp({ QUORATE_USER: `${name}:${password}` })).toBe("");
+  expect(readdirSync(dir).filter((each) => each.endsWith(".snap"))).toHaveLength(1);
+  const { members } = await root.vitals();
+  expect(members[0]!.now!.lastBackupAt).toBeGreaterThan(0);
+});
+
+describe("programs with etcd's clients, after their login has ended", () => {
+  const TTL_MS = 300;
+
+  const post = (node: Node, path: string, body: object, token = "", signal?: AbortSignal): Promise<Response> =>
+    fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
+      method: "POST",
+      headers: token === "" ? {} : { authorization: token },
+      body: JSON.stringify(body),
+      signal: signal ?? null,
+    });
+  const logIn = async (node: Node): Promise<string> => {
+    const answer = await post(node, "auth/authenticate", { name: "ann", password: PASSWORD });
+    return ((await answer.json()) as { readonly token: string }).token;
+  };
+  /** Logins that were made before this call have ended when it resolves. */
+  const untilOver = async (node: Node): Promise<void> => {
+    const token = await logIn(node);
+    await expect.poll(async () => (await post(node, "kv/range", { key: base64("shop/1") }, token)).status).toBe(401);
+  };
+  const base64 = (text: string): string => Buffer.from(text).toString("base64");
+
+  test("npm's `etcd3` can open another watch while one is open", async () => {
+    const { node, root } = await member({ authTokenTtlMs: TTL_MS });
+    const { host } = new URL(node.clientUrl!);
+    const npm = new Etcd3({ hosts: host, auth: { username: "ann", password: PASSWORD } });
+    onTestFinished(() => npm.close());
+    const seen: string[] = [];
+    const watch = async (key: string): Promise<void> => {
+      const watcher = await npm.watch().key(key).create();
+      watcher.on("put", ({ key: changed }) => seen.push(changed.toString()));
+    };
+    await watch("shop/1");
+    await untilOver(node);
+    await watch("shop/2");
+    for (const key of ["shop/1", "shop/2"]) await root.put(key, "");
+    await expect.poll(() => seen).toEqual(["shop/1", "shop/2"]);
+    // A change of other users does not end them either.
+    await root.request({ kind: "userAdd", name: "bob", password: PASSWORD });
+    await root.put("shop/1", "");
+    await expect.poll(() => seen).toHaveLength(3);
+  });
+
+  test("a stream of renewals goes on, and a call gets the lock for which it waited", async () => {
+    const { node, root } = await member({ authTokenTtlMs: TTL_MS });
+    using grpc = new GrpcClient(new URL(node.clientUrl!).host);
+    const { id: lease } = await root.lease.grant(60);
+    const token = await logIn(node);
+    const names = ["LeaseKeepAliveRequest", "LeaseKeepAliveResponse"] as const;
+    const renewals = grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", names, { token });
+    const answers = renewals[Symbol.asyncIterator]();
+    renewals.write({ ID: String(lease) });
+    expect((await answers.next()).value).toMatchObject({ TTL: "60" });
+
+    const held = await takeLock(root, "shop/job");
+    const waiting = post(node, "lock/lock", { name: base64("shop/job") }, token);
+    await expect.poll(async () => (await root.get("shop/job/", { prefix: true })).count).toBe(2);
+    await untilOver(node);
+    renewals.write({ ID: String(lease) });
+    expect((await answers.next()).value).toMatchObject({ TTL: "60" });
+    renewals.cancel();
+    await held.release();
+    expect((await waiting).status).toBe(200);
+  });
+
+  test("a JSON watch that ends because the users are switched on says so", async () => {
+    const node = await openNode();
+    const create = { create_request: { key: base64("shop/1") } };
+    const lines = createInterface(Readable.fromWeb((await post(node, "watch", create)).body as ReadableStream));
+    const answers = lines[Symbol.asyncIterator]();
+    expect(JSON.parse((await answers.next()).value as string)).toMatchObject({ result: { created: true } });
+    await enableUsers(node.client());
+    const { error } = JSON.parse((await answers.next()).value as string) as { readonly error: object };
+    expect(error).toMatchObject({ grpc_code: 3, http_code: 400, message: "etcdserver: user name is empty" });
+  });
+});
+
+requireBrowser();
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
+  const browser = sharedBrowser();
+  beforeAll(() => void built());
+
+  test("the page shows a user its locks and changes", async () => {
+    const { node, root, ann } = await member();
+    await takeLock(root, "secret/job");
+    await takeLock(ann, "shop/job");
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
+    await page.getByLabel("Name").fill("ann");
+    await page.getByLabel("Password").fill(PASSWORD);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByRole("heading", { name: "shop/job" }).waitFor();
+    expect(await page.getByText("secret/job").count()).toBe(0);
+    await page.getByRole("link", { name: "Changes" }).click();
+    await page.getByText("live", { exact: true }).waitFor();
+    await root.put("secret/1", "");
+    await root.put("shop/1", "");
+    await page.getByRole("link", { name: "shop/1" }).waitFor();
+    expect(await page.getByText("secret/1").count()).toBe(0);
+  });
+
+  test("`quorate ui` shows what its user may see, and without a user the page asks for one", async () => {
+    const { node, root } = await member();
+    await root.put("shop/price", "1");
+    const at = ["ui", "--port", "0", "--endpoints", new URL(node.clientUrl!).host];
+    const open = async (...more: readonly string[]): Promise<Page> => {
+      const ui = start([...at, ...more]);
+      await ui.until(({ stdout }) => stdout.includes("\n"));
+      const page = await browser.page();
+      await page.goto(`${ui.stdout.trim()}#/keys/shop/price`);
+      return page;
+    };
+    const [known, stranger] = await Promise.all([open("--user", `ann:${PASSWORD}`), open()]);
+    await known.getByRole("treeitem", { name: "price" }).waitFor();
+    await stranger.getByText("This cluster has users.").waitFor();
+  });
+
+  test("if users are switched on while somebody edits a key, the page asks for a login and keeps the text", async () => {
+    const node = await openNode();
+    const root = node.client();
+    await root.put("shop/price", "1");
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);
+    await page.getByRole("button", { name: "Edit" }).click();
+    const text = page.getByRole("textbox", { name: "The new value" });
+    await text.fill("2");
+    await enableUsers(root);
+    await page.getByText("This cluster has users.").waitFor();
+    expect(await page.getByText("user name is empty").count()).toBe(0);
+    await page.getByLabel("Name").fill("root");
+    await page.getByLabel("Password").fill(PASSWORD);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByText("This cluster has users.").waitFor({ state: "detached" });
+    expect(await text.inputValue()).toBe("2");
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByText("version 2").first().waitFor();
+  });
+});
+
+test("who has lost the password of root hears of the way back", async () => {
+  const { node } = await member();
+  const { stderr } = await quorate(["get", "a", "--user", "root:forgotten", "--endpoints", node.clientUrl!]);
+  expect(stderr).toContain("docs/operations/authentication.md#the-password-of-root-is-lost");
+});

@@ -1,0 +1,413 @@
+/**
+ * The layers of the repository, and what each may use. A failure names the line, the reason and the remedy. Comments and
+ * strings are blanked before a search, so that line numbers stay correct.
+ */
+import { readdirSync, readFileSync } from "node:fs";
+import { posix } from "node:path";
+import { type ESTree, parseSync, Visitor } from "vite";
+import { describe, expect, test } from "vitest";
+
+/** A folder imports only from itself and from the lines below its own. Type imports count too. */
+const LAYERS = [
+  "test/mutation",
+  "test/model-check",
+  "test/unit  test/integration  test/e2e  test/compat  test/regression  test/repo  bench",
+  "test/robustness",
+  "test/support",
+  "scripts",
+  "src/cli  src/index.ts",
+  "src/node  src/testing  src/ui  src/browser.ts",
+  "src/server  src/concurrency  src/browser",
+  "src/server/listeners  src/server/metrics",
+  "src/server/etcd  src/server/services  src/server/watch",
+  "src/server/auth  src/server/background  src/server/service.ts",
+  "src/replica  src/client",
+  "src/state-machine  src/health",
+  "src/kv  src/lease  src/auth  src/storage  src/transport  src/lock-queue",
+  "src/raft  src/protocol  src/platform",
+  "src/base",
+].map((line) => line.split("  "));
+
+/** Imports that point downwards, but are forbidden all the same. Paths are relative to `src`. */
+const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly because: string }[] = [
+  {
+    from: /^(ui|browser|concurrency|client|health|lock-queue|transport)\b/,
+    to: /^(server|replica|state-machine|kv|auth|storage|raft|lease)\//,
+    because: "clients and transports know nothing of a member's insides",
+  },
+  {
+    from: /^server\/(listeners|etcd)\//,
+    to: /^(server\/(services|watch|auth|background)|replica|state-machine|kv|auth|raft|lease)\//,
+    because: "listeners reach the member only through server/service.ts",
+  },
+  {
+    from: /^(state-machine|kv|auth|health)\//,
+    to: /^(storage|raft|platform)\//,
+    because: "pure code knows neither the disk nor Raft",
+  },
+  {
+    from: /^(?!(cli|node|testing|(platform|transport)\/node)\/)/,
+    to: /^(platform|transport)\/node\//,
+    because: "only entry points choose Node.js, so that everything else runs in the simulator and in browsers",
+  },
+  {
+    from: /^(?!(browser|(platform|transport)\/browser)\/)/,
+    to: /^(platform|transport)\/browser\//,
+    because: "only src/browser chooses the browser",
+  },
+];
+
+/** The features around the store (decision 31). Everything else in `src` is the store. */
+const isFeature = (file: string): boolean =>
+  /^src\/(.*\b(etcd|ui)[/.]|(health|server\/metrics|concurrency|lock-queue|cli|testing)\/|server\/services\/locks)/.test(
+    file,
+  );
+
+interface Rule {
+  readonly what: string;
+  readonly pattern: RegExp;
+  readonly reason: string;
+  readonly remedy: string;
+}
+
+const TIME = "the simulator owns time: what asks the machine's clock cannot be replayed from a seed";
+const CHANCE = "chance comes from a seed given at birth, so that a run can be replayed";
+
+/** What only the shell may use. */
+const WORLD: readonly Rule[] = [
+  rule(/\b(setTimeout|setInterval|clearTimeout|clearInterval)\b/g, "timers", TIME, "ask the Clock you were given"),
+  rule(/\bsetImmediate\b/g, "setImmediate", TIME, "yield through the platform"),
+  rule(/\bqueueMicrotask\b/g, "queueMicrotask", TIME, "yield through the platform"),
+  rule(/\bnextTick\b/g, "process.nextTick", TIME, "yield through the platform"),
+  rule(/\bMessageChannel\b/g, "MessageChannel", TIME, "yield through the platform"),
+  rule(/(?<![\w.])Date\b/g, "Date", TIME, "ask the Clock you were given"),
+  rule(/(?<![\w.])performance\b(?!\s*:)/g, "performance", TIME, "ask the Clock you were given"),
+  rule(
+    /\bAbortSignal\s*\.\s*timeout\b/g,
+    "AbortSignal.timeout",
+    TIME,
+    "abort from a timer of the Clock you were given",
+  ),
+  rule(/\bMath\s*\.\s*random\b/g, "Math.random", CHANCE, "draw from the Random or Prng you were given"),
+  rule(
+    /(?<![\w.])(globalThis\s*\.\s*)?(crypto|webcrypto)\s*\./g,
+    "crypto",
+    CHANCE,
+    "draw from the Random you were given, or hash through the platform",
+  ),
+  rule(/\bFinalizationRegistry\b/g, "FinalizationRegistry", "the collector decides when it runs", "close explicitly"),
+  rule(
+    /\bfrom\s+"(node:[^"]+)"|\bimport\s*\(\s*"(node:[^"]+)"|\bimport\s+"(node:[^"]+)"/g,
+    "a node: module",
+    "only the edge of the world is Node's",
+    "put it behind an interface in platform/ or transport/",
+  ),
+  rule(
+    /\bfrom\s+"(pino|ws|level|classic-level)"/g,
+    "a library with timers or I/O of its own",
+    TIME,
+    "put it behind an interface; its Node half goes to platform/node or transport/node",
+  ),
+];
+
+const PURE_REASON = "a pure folder gives the same outputs for the same inputs, on every member and in every replay";
+
+/** Beyond that, nothing that differs between two members: the pure folders calculate, and synchronously. */
+const PURE: readonly Rule[] = [
+  rule(/(?<![\w.])process\s*\./g, "process", PURE_REASON, "take it as an argument"),
+  rule(/(?<![\w.])console\s*\./g, "console", PURE_REASON, "return what happened; the shell logs"),
+  rule(
+    /(?<![\w.])(async\s+function|async\s*\(|await\s)/g,
+    "async code",
+    PURE_REASON,
+    "return what shall be done and let the shell do it",
+  ),
+  rule(/\blocaleCompare\b|\btoLocale\w*\b|(?<![\w.])Intl\b/g, "the locale", PURE_REASON, "compare bytes or code units"),
+];
+
+const PURE_FOLDERS = /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\//;
+/** The shell. Only these files may use the real clock, randomness and I/O. */
+const SHELL = /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/(process-)?metrics\.ts)/;
+
+/** Named exceptions, each with its reason. */
+const ALLOWED: readonly { readonly file: string; readonly what: string; readonly because: string }[] = [
+  {
+    file: "src/testing/world.ts",
+    what: "setImmediate",
+    because: "the simulator drains microtasks through one real setImmediate per event",
+  },
+];
+
+function rule(pattern: RegExp, what: string, reason: string, remedy: string): Rule {
+  return { pattern, what, reason, remedy };
+}
+
+/** Comments become blanks; so do the insides of texts, unless they are kept for reading import paths. */
+function blank(source: string, keepTexts: boolean): string {
+  // One alternative each: line comment, block comment, "..." and '...', then `...` without its ${} parts told apart.
+  const token = /\/\/[^\n]*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\.|[^`\\])*`/g;
+  return source.replace(token, (text) => {
+    if (text.startsWith("/") || (!keepTexts && !text.startsWith("`"))) return text.replace(/[^\n]/g, " ");
+    return text.startsWith("`")
+      ? text.replace(/\$\{[^}]*\}|[^\n]/g, (part) => (part.startsWith("${") ? part : " "))
+      : text;
+  });
+}
+
+const lineOf = (source: string, at: number): number => source.slice(0, at).split("\n").length;
+
+interface Source {
+  /** Relative to the root of the repository. */
+  readonly file: string;
+  readonly text: string;
+}
+
+const everything: readonly Source[] = ["src", "test", "scripts", "bench"].flatMap((top) =>
+  readdirSync(top, { recursive: true, encoding: "utf8" })
+    .filter((name) => /\.(tsx?|mjs)$/.test(name))
+    .map((name) => `${top}/${name.replaceAll("\\", "/")}`)
+    .map((file) => ({ file, text: readFileSync(file, "utf8") })),
+);
+const sources = everything.filter(({ file }) => file.startsWith("src/"));
+
+/** The files of the repository that `source` imports, with the line of each import. */
+function importsOf({ file, text }: Source): readonly { readonly target: string; readonly line: number }[] {
+  const code = blank(text, true);
+  return [...code.matchAll(/\b(?:from|import)\s*\(?\s*"(\.[^"]*\.(?:tsx?|mjs))"/g)]
+    .map((match) => ({ target: posix.join(posix.dirname(file), match[1]!), line: lineOf(code, match.index) }))
+    .filter(({ target }) => /^(src|test|scripts|bench)\//.test(target));
+}
+
+/** The longest entry of `LAYERS` that contains the file, and the number of its line. */
+function layerOf(file: string): { readonly folder: string; readonly depth: number } | undefined {
+  return LAYERS.flatMap((line, depth) => line.map((folder) => ({ folder, depth })))
+    .filter(({ folder }) => file === folder || file.startsWith(`${folder}/`))
+    .sort((a, b) => b.folder.length - a.folder.length)[0];
+}
+
+function importProblems(source: Source): string[] {
+  const { file } = source;
+  const own = layerOf(file);
+  if (own === undefined) return [`${file}:1 is in no layer; add its folder to LAYERS`];
+  return importsOf(source).flatMap(({ target, line }) => {
+    const other = layerOf(target);
+    const isUpwards = other !== undefined && other.folder !== own.folder && other.depth <= own.depth;
+    const [from, to] = [file, target].map((path) => /^src\/(.*)/.exec(path)?.[1]);
+    const reason = isUpwards
+      ? `${other.folder} is not below ${own.folder}`
+      : from && to && BORDERS.find((border) => border.from.test(from) && border.to.test(to))?.because;
+    if (!reason) return [];
+    return [`${file}:${line} imports ${target}: ${reason}; move the shared part down, or pass it as an argument`];
+  });
+}
+
+/**
+ * Which entry of a folder imports which other entry of that folder. An entry is a file, or a subfolder with everything in
+ * it: an import from `src/cli/run.ts` to `src/kv/txn.ts` is an edge from `src/cli/` to `src/kv/`.
+ */
+function siblingImports(all: readonly Source[]): Map<string, Set<string>> {
+  const edges = new Map<string, Set<string>>();
+  for (const source of all) {
+    for (const { target } of importsOf(source)) {
+      const [from, to] = [source.file.split(/(?<=\/)/), target.split(/(?<=\/)/)];
+      const length = from.findIndex((part, i) => part !== to[i]) + 1;
+      const entry = from.slice(0, length).join("");
+      edges.set(entry, (edges.get(entry) ?? new Set<string>()).add(to.slice(0, length).join("")));
+    }
+  }
+  return edges;
+}
+
+/** Groups of files and folders that import each other, directly or not (Tarjan's strongly connected components). */
+function circles(all: readonly Source[]): string[][] {
+  const imports = siblingImports(all);
+  const found: string[][] = [];
+  const seen = new Map<string, { readonly order: number; lowest: number; isOpen: boolean }>();
+  const open: string[] = [];
+  const visit = (file: string): { readonly order: number; lowest: number; isOpen: boolean } => {
+    const at = { order: seen.size, lowest: seen.size, isOpen: true };
+    seen.set(file, at);
+    open.push(file);
+    for (const target of imports.get(file) ?? []) {
+      if (!imports.has(target)) continue;
+      const known = seen.get(target);
+      if (known === undefined) at.lowest = Math.min(at.lowest, visit(target).lowest);
+      else if (known.isOpen) at.lowest = Math.min(at.lowest, known.order);
+    }
+    if (at.lowest === at.order) {
+      const circle = open.splice(open.indexOf(file));
+      for (const each of circle) seen.get(each)!.isOpen = false;
+      if (circle.length > 1) found.push(circle.sort());
+    }
+    return at;
+  };
+  for (const entry of imports.keys()) if (!seen.has(entry)) visit(entry);
+  return found;
+}
+
+/** The longest function that these folders may have, with everything in it. */
+const LINES_MAX = 80;
+const SHORT_FUNCTIONS = /^src\/(replica|server)\//;
+
+function lengthProblems({ file, text }: Source): string[] {
+  const problems: string[] = [];
+  const check = ({ start, end }: ESTree.Node): void => {
+    const lines = text.slice(start, end).split("\n").length;
+    if (lines <= LINES_MAX) return;
+    problems.push(
+      `${file}:${lineOf(text, start)} has a function of ${lines} lines; give its steps names of their own (at most ${LINES_MAX})`,
+    );
+  };
+  const visitor = new Visitor({
+    FunctionDeclaration: check,
+    FunctionExpression: check,
+    ArrowFunctionExpression: check,
+  });
+  visitor.visit(parseSync(file, text).program);
+  return problems;
+}
+
+function ruleProblems(source: Source, rules: readonly Rule[]): string[] {
+  const problems: string[] = [];
+  // Module names stand in texts, everything else in code.
+  const withTexts = blank(source.text, true);
+  const code = blank(source.text, false);
+  for (const { pattern, what, reason, remedy } of rules) {
+    if (ALLOWED.some((exception) => exception.file === source.file && exception.what === what)) continue;
+    const searched = pattern.source.includes('"') ? withTexts : code;
+    for (const match of searched.matchAll(pattern)) {
+      problems.push(
+        `${source.file}:${lineOf(searched, match.index)} touches ${what} (${match[0].trim()}): ${reason}; ${remedy}`,
+      );
+    }
+  }
+  return problems;
+}
+
+describe("architecture", () => {
+  test("a folder imports only from lower layers, type imports included", () => {
+    expect(everything.flatMap(importProblems)).toEqual([]);
+  });
+
+  test("the store imports one file of each feature around it", () => {
+    // These put the store and its features together.
+    const isEntry = (file: string): boolean => /^src\/(index|browser|node)\b/.test(file);
+    const store = sources.filter(({ file }) => !isFeature(file) && !isEntry(file));
+    const imported = store.flatMap(importsOf).map(({ target }) => target);
+    expect([...new Set(imported.filter(isFeature))].sort()).toEqual([
+      "src/health/stats.ts",
+      "src/server/etcd/listener.ts",
+      "src/server/listeners/ui.ts",
+      "src/server/metrics/stats.ts",
+      "src/server/services/locks.ts",
+    ]);
+  });
+
+  test("no folder, and no file of src, is part of an import circle", () => {
+    const matters = (entry: string): boolean => entry.endsWith("/") || entry.startsWith("src/");
+    expect(circles(everything).filter((circle) => circle.some(matters))).toEqual([]);
+  });
+
+  test("a function in the replica and the server can be read at once", () => {
+    expect(sources.filter(({ file }) => SHORT_FUNCTIONS.test(file)).flatMap(lengthProblems)).toEqual([]);
+  });
+
+  test("only the edge of the world touches time, chance, Node and libraries with timers", () => {
+    const inside = sources.filter(({ file }) => !SHELL.test(file));
+    const problems = inside.flatMap((source) => ruleProblems(source, WORLD));
+    expect(problems).toEqual([]);
+  });
+
+  test("pure folders calculate: no process, console, locale or asynchronous code", () => {
+    const pure = sources.filter(({ file }) => PURE_FOLDERS.test(file));
+    expect(pure.flatMap((source) => ruleProblems(source, PURE))).toEqual([]);
+  });
+
+  test("the package uses every file: what only tests and scripts need stands beside them", () => {
+    const entries = ["index.ts", "testing/index.ts", "cli/main.ts", "browser.ts", "ui/start.ts", "ui/main.tsx"];
+    // The build for browsers uses these instead of libraries.
+    const replacements = ["protocol/small-packr.ts", "browser/no-snapshots.ts"];
+    const reached = new Set([...entries, ...replacements].map((file) => `src/${file}`));
+    // The loop also visits what is added to the set meanwhile.
+    for (const file of reached) {
+      const source = sources.find((each) => each.file === file);
+      if (source !== undefined) for (const { target } of importsOf(source)) reached.add(target);
+    }
+    expect(sources.map(({ file }) => file).filter((file) => !reached.has(file))).toEqual([]);
+  });
+
+  test("no export *, and no folder index inside", () => {
+    const problems = sources.flatMap(({ file, text }) => {
+      const code = blank(text, true);
+      const stars = [...code.matchAll(/\bexport\s*\*/g)].map(
+        (match) => `${file}:${lineOf(code, match.index)} says export *; name what you export`,
+      );
+      const hidden = /(^|\/)index\.ts$/.test(file) && !["src/index.ts", "src/testing/index.ts"].includes(file);
+      return hidden ? [...stars, `${file}:1 hides its folder behind an index; import the file itself`] : stars;
+    });
+    expect(problems).toEqual([]);
+  });
+});
+
+describe("the checker itself", () => {
+  const source = (file: string, text: string): Source => ({ file: `src/${file}`, text });
+  const importing = (file: string, ...paths: string[]): Source =>
+    source(file, paths.map((path) => `import type { X } from "${path}";\n`).join(""));
+
+  test("sees an import upwards, also of a type", () => {
+    expect(importProblems(importing("lease/lessor.ts", "../kv/store.ts"))).toEqual([
+      expect.stringContaining("src/lease/lessor.ts:1 imports src/kv/store.ts"),
+    ]);
+  });
+
+  test("sees a circle of files through a third one, and a circle of folders", () => {
+    const files = [
+      importing("kv/a.ts", "./b.ts"),
+      importing("kv/b.ts", "./c.ts"),
+      importing("kv/c.ts", "./a.ts", "./d.ts"),
+      importing("kv/d.ts"),
+    ];
+    expect(circles(files)).toEqual([["src/kv/a.ts", "src/kv/b.ts", "src/kv/c.ts"]]);
+    const folders = [importing("cli/a/one.ts", "../b/two.ts"), importing("cli/b/three.ts", "../a/four.ts")];
+    expect(circles(folders)).toEqual([["src/cli/a/", "src/cli/b/"]]);
+  });
+
+  test("counts the lines of methods, and of functions within functions", () => {
+    const long = (before: string, after: string): string => `${before}${"\n".repeat(80)}${after}`;
+    const texts = [long("class A { b() {", "} }"), long("const a = () => {", "};"), long("function a() {", "}")];
+    for (const text of texts) expect(lengthProblems(source("server/x.ts", text))).toHaveLength(1);
+    expect(lengthProblems(source("server/x.ts", long("class A {", "}")))).toEqual([]);
+  });
+
+  test("sees an import across a border", () => {
+    expect(importProblems(importing("server/server.ts", "../base/ids.ts", "../platform/node/clock.ts"))).toEqual([
+      expect.stringContaining("src/server/server.ts:2"),
+    ]);
+  });
+
+  test.each([
+    ["setTimeout(f, 1);", "timers"],
+    ["const t = Date.now();", "Date"],
+    ["const t = performance.now();", "performance"],
+    ["const x = Math.random();", "Math.random"],
+    ["AbortSignal.timeout(5);", "AbortSignal.timeout"],
+    ["crypto.randomUUID();", "crypto"],
+    ['import { readFileSync } from "node:fs";', "a node: module"],
+    ['const fs = await import("node:fs");', "a node: module"],
+    ['import { pino } from "pino";', "a library with timers"],
+    // biome-ignore lint/suspicious/noTemplateCurlyInString: code inside a template is code
+    ["const s = `at ${Date.now()}`;", "Date"],
+  ])("finds %s", (text, what) => {
+    const found = ruleProblems(source("server/x.ts", text), WORLD);
+    expect(found).toEqual([expect.stringContaining(`src/server/x.ts:1 touches ${what}`)]);
+  });
+
+  test.each([
+    "// Date and setTimeout in a comment",
+    "/** performance\n * Math.random() */",
+    'const text = "setTimeout(now)";',
+    "clock.setTimer(5); const lastDate = 1; x.performance = 2;",
+  ])("leaves alone: %s", (text) => {
+    expect(ruleProblems(source("server/x.ts", text), WORLD)).toEqual([]);
+  });
+});

@@ -1,0 +1,83 @@
+/**
+ * The code of the pages below runs as it stands, each piece on a member of its own. It must print what its comments say:
+ * `console.log(x); // what it prints`, several lines parted by ` | `. A text in quotes needs no comment.
+ */
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, resolve } from "node:path";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import * as quorate from "../../src/index.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { built } from "../support/build.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+// Some pieces import the package by its name.
+built();
+
+const GUIDES = readdirSync("docs/guide").filter((name) => name !== "browsers.md");
+const PAGES = [
+  "README.md",
+  ...GUIDES.map((name) => `docs/guide/${name}`),
+  "docs/internals/raft.md",
+  "docs/internals/tour.md",
+];
+/** Where the pages take a cluster to be. */
+const RUNNING = "127.0.0.1:7400";
+
+function piecesOf(page: string): string[] {
+  const pieces = [...readFileSync(page, "utf8").matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, code]) => code!);
+  // Other tests run whole programs (test/e2e/examples.test.ts), and changes to the sources (test/repo/contributing.test.ts).
+  return pieces.filter(
+    (code) => !code.includes("process.exit(") && !code.startsWith("// test/") && !code.startsWith("// src/"),
+  );
+}
+
+function saidBy(code: string): string[] {
+  return [...code.matchAll(/console\.log\((.*)\);(?: \/\/ (.*))?/g)].flatMap(([, words, comment]) => {
+    const quoted = /^"([^"]*)"\)*$/.exec(words!)?.[1];
+    const said = comment ?? quoted;
+    if (said === undefined) throw new Error(`what does it print? console.log(${words})`);
+    return said.split(" | ");
+  });
+}
+
+/** Ports that the text names are free ones here. */
+async function withFreePorts(code: string): Promise<string> {
+  const named = [...new Set(code.match(/\b74\d\d\b/g))];
+  const first = named.length === 0 ? 0 : await freeBlock(named.length);
+  return named.reduce((text, port, i) => text.replaceAll(port, String(first + i)), code);
+}
+
+describe.each(PAGES)("%s", (page) => {
+  test.each(piecesOf(page).map((code, i) => [i + 1, code.split("\n")[0], code] as const))(
+    "%i: %s",
+    async (i, _, code) => {
+      // Within the project, so that packages are found, and where git does not look.
+      mkdirSync(".sim", { recursive: true });
+      const file = resolve(".sim", `docs-${basename(page)}-${i}-${process.pid}.ts`);
+      const node = await quorate.Node.open(code.includes(RUNNING) ? { listenClientUrl: "ws://127.0.0.1:0" } : {});
+      onTestFinished(() => node.close());
+      const text = await withFreePorts(code.replaceAll(RUNNING, (node.clientUrl ?? "").replace("ws://", "")));
+      const imports = text.match(/^import .*\n/gm)?.filter((line) => !line.includes('"vitest"')) ?? [];
+      writeFileSync(
+        file,
+        `import * as v from "valibot";\nimport { expect } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
+          `${imports.join("")}export async function run(node) {\nconst tests = [];\n` +
+          `const test = (_, body) => tests.push(body());\nconst { ${Object.keys(quorate).join(", ")} } = quorate;\n` +
+          `const client = node.client();\nawait (async () => {\n${text.replace(/^import .*\n/gm, "")}})();\nawait Promise.all(tests);\n}\n`,
+      );
+      const home = process.cwd();
+      const dir = temporaryDir();
+      const said: string[] = [];
+      const log = vi.spyOn(console, "log").mockImplementation((...words) => void said.push(words.join(" ")));
+      onTestFinished(() => {
+        log.mockRestore();
+        process.chdir(home);
+        rmSync(file);
+      });
+      const { run } = (await import(file)) as { run: (node: quorate.Node) => Promise<void> };
+      process.chdir(dir);
+      await run(node);
+      expect(said.sort()).toEqual(saidBy(code).sort());
+    },
+  );
+});

@@ -1,0 +1,124 @@
+/** Documents say what the code does: the error table, npm scripts, links and examples. */
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { describe, expect, test } from "vitest";
+import { apiPages } from "../../scripts/api-docs.ts";
+import { FAILURES } from "../../src/base/errors.ts";
+
+const read = (path: string): string => readFileSync(path, "utf8");
+const PAGES = [
+  ...["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"],
+  ...readdirSync("docs", { recursive: true, encoding: "utf8" })
+    .filter((name) => name.endsWith(".md") && !name.startsWith("internals/spec/"))
+    .map((name) => `docs/${name}`),
+];
+
+describe("documents", () => {
+  const pages = apiPages();
+
+  test("docs/reference/errors.md has exactly the codes, statuses and messages of FAILURES, in their order", () => {
+    const rows = [...read("docs/reference/errors.md").matchAll(/^\| `([A-Z_]+)` \| ([A-Z_]+) \| (.+?) \| .+ \|$/gm)];
+    const written = rows.map(([, code, status, message]) => ({ code, status, message }));
+    expect(written).toEqual(Object.entries(FAILURES).map(([code, failure]) => ({ code, ...failure })));
+  });
+
+  test("every npm script that a page names exists", () => {
+    const { scripts } = JSON.parse(read("package.json")) as { scripts: Record<string, string> };
+    for (const page of PAGES) {
+      for (const [, name] of read(page).matchAll(/npm run ([a-z]+(?::[a-z]+)?)/g))
+        expect(scripts, page).toHaveProperty([name!]);
+    }
+  });
+
+  test("every relative link of a page leads to a file", () => {
+    for (const page of PAGES) {
+      for (const [, path] of read(page).matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)) {
+        expect(existsSync(join(dirname(page), path!)), `${page}: ${path}`).toBe(true);
+      }
+    }
+  });
+
+  test("no page leads a reader to `npx quorate` where npm would ask its registry for it", () => {
+    // In a clone, and in README.md's folders, npx finds the command.
+    const history = ["CHANGELOG.md", "docs/internals/found-bugs.md"];
+    for (const page of PAGES.filter((name) => name !== "README.md" && !history.includes(name))) {
+      const elsewhere = read(page).replaceAll(/^# on admin\n[^`]*/gm, "");
+      expect(elsewhere, page).not.toMatch(/\bnpx quorate\b/);
+    }
+  });
+
+  test("every source that ARCHITECTURE.md and CONTRIBUTING.md name exists", () => {
+    for (const page of ["ARCHITECTURE.md", "CONTRIBUTING.md"]) {
+      for (const [, path] of read(page).matchAll(/`((?:src|test|scripts)\/[\w./-]+)`/g)) {
+        expect(existsSync(path!), `${page}: ${path}`).toBe(true);
+      }
+    }
+  });
+
+  test("every link to a section leads to a heading", () => {
+    const headingsOf = (page: string): string[] => {
+      const text = read(page).replaceAll(/^```[\s\S]*?^```/gm, "");
+      const names = [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading]) =>
+        heading!
+          .toLowerCase()
+          .replaceAll(/[^\w\- ]/g, "")
+          .replaceAll(" ", "-"),
+      );
+      // A repeated heading gets a number.
+      return names.map((name, i) => {
+        const before = names.slice(0, i).filter((other) => other === name).length;
+        return before === 0 ? name : `${name}-${before}`;
+      });
+    };
+    for (const page of PAGES) {
+      for (const [, path, heading] of read(page).matchAll(/\]\(([^):#]*\.md|)#([^)]+)\)/g)) {
+        const target = path === "" ? page : join(dirname(page), path!);
+        expect(headingsOf(target), `${page}: ${path}#${heading}`).toContain(heading);
+      }
+    }
+  });
+
+  test("a function or type that a page links to is in that file", () => {
+    for (const page of PAGES) {
+      for (const [, text, path] of read(page).matchAll(/\[([^\]]*`\w+`[^\]]*)\]\(([^):#]+\.ts)\)/g)) {
+        const source = read(join(dirname(page), path!));
+        for (const [, name] of text!.matchAll(/`(\w+)`/g))
+          expect(source, `${page}: ${name} in ${path}`).toMatch(new RegExp(`\\b${name}\\b`));
+      }
+    }
+  });
+
+  test("docs/reference/api is what the doc comments say: `npm run docs:api` writes it anew", () => {
+    expect(readdirSync("docs/reference/api").sort()).toEqual([...pages.keys()].sort());
+    for (const [name, text] of pages)
+      expect(read(`docs/reference/api/${name}`) === text, `docs/reference/api/${name}`).toBe(true);
+  });
+
+  test("every public call, and every option, has a comment", () => {
+    const undocumented: string[] = [];
+    for (const [name, text] of pages) {
+      if (name.startsWith("testing-")) continue;
+      for (const [, call] of text.matchAll(/^#+ (.+\(\))\n\n```ts\n(?:(?!```)[\s\S])*```\n\n(?:See |#)/gm))
+        undocumented.push(call!);
+      for (const [, type, options] of text.matchAll(/^## (\w+Options)\n((?:(?!^#)[\s\S])*)/gm)) {
+        for (const [, option] of options!.matchAll(/^\| `(\w+)\??` .*\| {2}\|$/gm))
+          undocumented.push(`${type}.${option}`);
+      }
+    }
+    expect(undocumented).toEqual([]);
+  });
+
+  test("the README's example is examples/embedded.ts", () => {
+    expect(read("README.md")).toContain(`\`\`\`ts\n${read("examples/embedded.ts").trimEnd()}\n\`\`\``);
+  });
+
+  test("the example of docs/operations/backup-and-restore.md is examples/backup.ts", () => {
+    expect(read("docs/operations/backup-and-restore.md")).toContain(
+      `\`\`\`ts\n${read("examples/backup.ts").trimEnd()}\n\`\`\``,
+    );
+  });
+
+  test("the worked example of docs/guide/testing.md is examples/job-queue.ts", () => {
+    expect(read("docs/guide/testing.md")).toContain(`\`\`\`ts\n${read("examples/job-queue.ts").trimEnd()}\n\`\`\``);
+  });
+});

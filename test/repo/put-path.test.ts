@@ -1,0 +1,60 @@
+/** Counts the messages, writes and event loop iterations of a put, while a simulated cluster of three applies puts. */
+import { Session } from "node:inspector/promises";
+import { relative } from "node:path";
+import { fileURLToPath } from "node:url";
+import { expect, test } from "vitest";
+import { SimulatedCluster } from "../../src/testing/cluster.ts";
+import type { WorldOptions } from "../../src/testing/world.ts";
+import { simulatedClient } from "../support/simulated-client.ts";
+import { Story } from "../support/story.ts";
+
+const SOURCES = fileURLToPath(new URL("../../src", import.meta.url));
+const PUTS = 20;
+/** Stand-ins for the disk, the network and the clock. A put of a real cluster does without them. */
+const SIMULATED = /^testing\/|\/memory/;
+
+interface Puts {
+  /** How often a put calls the function on average, on all three members together. */
+  readonly callsOf: (name: string) => number;
+}
+
+async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
+  const { cluster, world } = await new Story(1, {}, options).ready();
+  const endpoints = cluster.names.map((name) => SimulatedCluster.clientUrl(name));
+  const client = await world.settle(simulatedClient(world, "client", endpoints, undefined, true, true));
+  for (let i = 0; i < PUTS; i++) await world.settle(client.put("key", "value"));
+
+  const session = new Session();
+  session.connect();
+  await session.post("Profiler.enable");
+  await session.post("Profiler.startPreciseCoverage", { callCount: true, detailed: false });
+  const counts = new Map<string, number>();
+  for (let i = 0; i < PUTS; i++) {
+    await world.settle(client.put("key", "value"));
+    const { result } = await session.post("Profiler.takePreciseCoverage");
+    for (const { url, functions } of result) {
+      const file = relative(SOURCES, url.startsWith("file:") ? fileURLToPath(url) : url);
+      if (file.startsWith("..") || SIMULATED.test(file)) continue;
+      for (const { functionName, ranges } of functions) {
+        const [name, { count }] = [`${file} ${functionName}`, ranges[0]!];
+        if (!/^[\w#]/.test(functionName) || count === 0) continue;
+        counts.set(name, (counts.get(name) ?? 0) + count);
+      }
+    }
+  }
+  session.disconnect();
+  return { callsOf: (name) => counts.get(name)! / PUTS };
+}
+
+/** All three members together. Less is not possible as long as each of them writes each put, and confirms it. */
+const PUT = { messages: 4, writes: 3, turns: 8 };
+/** A tick of the clock, or a ping. */
+const BESIDE = 0.5;
+
+test("a put of one caller costs two messages and two turns at each follower, and one write everywhere", async () => {
+  // As on one machine.
+  const { callsOf } = await callsOfPuts({ latencyMs: [0.02, 0.05], syncMs: [0.4, 0.6] });
+  expect(callsOf("storage/wal.ts append")).toBe(PUT.writes);
+  expect(callsOf("transport/peers.ts sendNumbered")).toBeLessThan(PUT.messages + BESIDE);
+  expect(callsOf("replica/driver.ts pump")).toBeLessThan(PUT.turns + BESIDE);
+});

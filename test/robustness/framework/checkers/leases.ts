@@ -1,0 +1,89 @@
+/**
+ * Checks leases by what their holders saw. The deadline counts from the moment when the last renewal was sent. A lease
+ * counts as ended when its holder sees its end. Both times are on the safe side, so a correct lease never looks wrong.
+ */
+import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
+
+export interface LeaseLife {
+  readonly id: string;
+  readonly key: string;
+  /** Acknowledged grants and renewals. */
+  readonly renewals: { readonly sentAt: number; readonly ttlMs: number }[];
+  /** When the put of the key with this lease was acknowledged. */
+  attachedAt: number | undefined;
+  /** The holder has revoked the lease. */
+  revoked: boolean;
+  /** The results of linearizable reads after the grant, in order. */
+  readonly seen: LeaseSight[];
+}
+
+export type LeaseSight =
+  | { readonly kind: "key"; readonly at: number; readonly present: boolean }
+  /** `keys` are the attached keys. */
+  | { readonly kind: "lease"; readonly at: number; readonly lives: boolean; readonly keys: readonly string[] };
+
+/** Options of `checkLeases()`. */
+interface LeaseCheckOptions {
+  /** How late after its deadline a lease may end. Leave this out if faults can delay the end. */
+  readonly mostLateMs?: number;
+  /** The highest rate of a member's clock. With 2, it may run twice as fast as true time. Default 1. */
+  readonly fastestClock?: number;
+}
+
+/** Checks that no lease ends early, that keys end with their lease, and that no lease is left behind. */
+export function checkLeases(lives: readonly LeaseLife[], options: LeaseCheckOptions = {}): Verdict {
+  for (const life of lives) {
+    const fault = faultOf(life, options.mostLateMs, options.fastestClock ?? 1);
+    if (fault !== undefined) return violation(`lease ${life.id} of ${life.key}: ${fault}`, story(life));
+  }
+  return OK;
+}
+
+function story(life: LeaseLife): readonly string[] {
+  const lines = [
+    ...life.renewals.map(({ sentAt, ttlMs }) => [sentAt, `granted or renewed for ${ttlMs} ms (sent)`] as const),
+    ...life.seen.map((sight) =>
+      sight.kind === "key"
+        ? ([sight.at, `its key ${sight.present ? "is there" : "is gone"}`] as const)
+        : ([sight.at, sight.lives ? `it lives, with ${sight.keys.join(", ") || "no key"}` : "it is gone"] as const),
+    ),
+  ];
+  if (life.attachedAt !== undefined) lines.push([life.attachedAt, `its key ${life.key} was put`]);
+  if (life.revoked) lines.push([Infinity, "its holder asked for its end"]);
+  return lines
+    .sort((a, b) => a[0] - b[0])
+    .slice(-12)
+    .map(([at, what]) => `${at === Infinity ? "at some time" : `${at.toFixed(1)} ms`}: ${what}`);
+}
+
+function faultOf(life: LeaseLife, mostLateMs: number | undefined, fastestClock: number): string | undefined {
+  // If the leader's clock runs fast, the lease may end this much earlier.
+  const deadline = Math.max(...life.renewals.map(({ sentAt, ttlMs }) => sentAt + ttlMs / fastestClock));
+  let endedAt: number | undefined;
+  for (const sight of life.seen) {
+    const ended =
+      sight.kind === "lease"
+        ? !sight.lives
+        : !sight.present && life.attachedAt !== undefined && sight.at >= life.attachedAt;
+    const at = sight.at.toFixed(1);
+    if (ended) {
+      if (!life.revoked && sight.at < deadline) {
+        return `the ${sight.kind} was gone at ${at} ms, before its deadline at ${deadline.toFixed(1)} ms`;
+      }
+      endedAt ??= sight.at;
+      continue;
+    }
+    if (endedAt !== undefined) {
+      // The key has outlived its lease, or the lease has come back.
+      const alive = sight.kind === "lease" || sight.present;
+      if (alive) return `the ${sight.kind} was there at ${at} ms, though its end was seen at ${endedAt.toFixed(1)} ms`;
+    }
+    if (sight.kind === "lease" && life.attachedAt !== undefined && !sight.keys.includes(life.key)) {
+      return `it lived at ${at} ms without its key`;
+    }
+    if (mostLateMs !== undefined && sight.at > deadline + mostLateMs) {
+      return `the ${sight.kind} was still there at ${at} ms, ${(sight.at - deadline).toFixed(1)} ms after its deadline`;
+    }
+  }
+  return undefined;
+}

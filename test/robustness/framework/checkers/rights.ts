@@ -1,0 +1,80 @@
+/** Users can do exactly what their roles allow. While a right is being changed, both answers are correct. */
+import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
+
+export interface GrantedRight {
+  readonly user: string;
+  /** The keys that the right is for. */
+  readonly area: string;
+  readonly reads: boolean;
+  readonly writes: boolean;
+  /** Writes by this right have a revision above `after`, and up to `upTo`. */
+  readonly after: number;
+  readonly upTo: number;
+  /**
+   * When the user may have the right, and when it certainly has the right. Only the possible time includes the moments
+   * in which the right is being granted or revoked. Infinity means never.
+   */
+  readonly possibleFrom: number;
+  readonly certainFrom: number;
+  readonly certainUntil: number;
+  readonly possibleUntil: number;
+}
+
+/** A call of a user, which needs all of these rights. */
+export interface RightsCall {
+  readonly user: string;
+  readonly needs: readonly { readonly area: string; readonly write: boolean }[];
+  readonly invoked: number;
+  readonly returned: number;
+  /** "denied": a right was missing. "failed": another error. */
+  readonly end: "ok" | "denied" | "failed";
+  /** For a serializable read, a member may still use outdated roles. */
+  readonly isSerializable: boolean;
+}
+
+/** A write of a user, or an event that a user's watch reported. */
+export interface RightsEffect {
+  readonly user: string;
+  readonly area: string;
+  readonly revision: number;
+  /** When the watch reported the event. Undefined for a write. */
+  readonly seenAt?: number;
+}
+
+export interface RightsRecord {
+  readonly rights: readonly GrantedRight[];
+  readonly calls: readonly RightsCall[];
+  readonly effects: readonly RightsEffect[];
+}
+
+export function checkRights({ rights, calls, effects }: RightsRecord): Verdict {
+  const rightsOf = (user: string, area: string, write: boolean): GrantedRight[] =>
+    rights.filter((one) => one.user === user && one.area === area && (write ? one.writes : one.reads));
+  for (const { user, area, revision, seenAt } of effects) {
+    const isAllowed = rightsOf(user, area, seenAt === undefined).some((right) =>
+      seenAt === undefined
+        ? right.after < revision && revision <= right.upTo
+        : right.possibleFrom <= seenAt && revision <= right.upTo,
+    );
+    if (isAllowed) continue;
+    const what = seenAt === undefined ? "wrote" : "watched";
+    return violation(`${user} ${what} ${area} at revision ${revision} without the right`);
+  }
+  for (const call of calls) {
+    const { user, needs, invoked, returned, end, isSerializable } = call;
+    const lacks = needs.find(
+      ({ area, write }) =>
+        !rightsOf(user, area, write).some(
+          (right) => right.possibleFrom <= returned && (isSerializable || right.possibleUntil >= invoked),
+        ),
+    );
+    const text = `${user}, from ${invoked} to ${returned} ms, with ${JSON.stringify(needs)}`;
+    if (end === "ok" && lacks !== undefined) return violation(`answered without the right to ${lacks.area}: ${text}`);
+    const isCertain = needs.every(({ area, write }) =>
+      rightsOf(user, area, write).some((right) => right.certainFrom <= invoked && returned <= right.certainUntil),
+    );
+    if (end === "denied" && isCertain && !isSerializable)
+      return violation(`refused although it had the right: ${text}`);
+  }
+  return OK;
+}

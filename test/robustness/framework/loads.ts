@@ -1,0 +1,245 @@
+/**
+ * Workloads with checks of their own, for simulated and for real clusters. `KvWorkload` is not here, because the
+ * general checkers check its history.
+ */
+import { formatId } from "../../../src/base/ids.ts";
+import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { type Clock, sleep, type Timer } from "../../../src/platform/clock.ts";
+import type { Credentials } from "../../../src/protocol/identity.ts";
+import { checkFencing, type Effect, unguardedOverlaps } from "../../../src/testing/checkers/fencing.ts";
+import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
+import { FASTEST_CLOCK } from "../../../src/testing/nemesis.ts";
+import { checkExactlyOnce } from "./checkers/exactly-once.ts";
+import { checkLeases } from "./checkers/leases.ts";
+import { checkObservations } from "./checkers/observations.ts";
+import { checkRights } from "./checkers/rights.ts";
+import type { RunRecord } from "./checkers/run-record.ts";
+import { ConfigWorkload } from "./workloads/config.ts";
+import { type ContenderOptions, ContenderWorkload, landedEffects } from "./workloads/contenders.ts";
+import { type CallRecord, LeaseWorkload } from "./workloads/leases.ts";
+import { ONCE_PREFIX, OnceWorkload, onceEffect } from "./workloads/once.ts";
+import { RIGHTS_USERS, RightsWorkload } from "./workloads/rights.ts";
+import { changesOf, type Workload } from "./workloads/workload.ts";
+
+/** One verdict for each promise. */
+export type Verdicts = Readonly<Record<string, Verdict>>;
+
+/** Where a workload runs. */
+export interface Scene {
+  readonly clock: Clock;
+  readonly random: (label: string) => RandomSource;
+  readonly clients: readonly Client[];
+  /**
+   * Opens more clients. Each has a machine of its own: `NAME0`, `NAME1` and so on. With a `user`, the clients log in as
+   * this user.
+   */
+  readonly open: (name: string, count: number, user?: Credentials) => Promise<readonly Client[]>;
+  /** Pauses or resumes a client's machine. Absent if it cannot be paused. */
+  readonly pause?: (machine: string, isPaused: boolean) => void;
+  readonly note: (note: string, detail: string) => void;
+  readonly onCall: (call: CallRecord) => void;
+  /** The kinds of faults that may strike. */
+  readonly faults: () => readonly string[];
+  /** How late the timers of a machine may fire, in milliseconds. 0 on virtual time. */
+  readonly slackMs: number;
+}
+
+export interface Load {
+  /** `stop` resolves once every call is answered. */
+  readonly workload: Workload;
+  /** Starts the faults that strike clients, such as pauses. */
+  start?(): void;
+  /** Called after the faults, while the workload still runs. Checks that every client makes progress. */
+  resume?(): Promise<Verdicts>;
+  /** Called when the workload has stopped and the members agree. */
+  check(): Promise<Verdicts>;
+  metrics?(): Readonly<Record<string, number>>;
+  /** What the workload adds to the history of the run. */
+  records?(): readonly RunRecord[];
+}
+
+/** How long a lease may last if nobody renews it: the longest TTL, an election, and two seconds. */
+const LEASES_MS = 6_000 + 1_000 + 2_000;
+/** Without faults, a lease ends at most this long after its deadline. */
+const LATE_MS = 1_250;
+/** How long a contender may wait for the lock. It waits a whole TTL for each holder that crashed before it. */
+const PROGRESS_MS = 90_000;
+/** How long watchers may take to catch up after the faults. */
+const CATCH_UP_MS = 30_000;
+
+/** To add a workload, append a row. */
+export const LOADS: Readonly<Record<string, (scene: Scene) => Promise<Load>>> = {
+  leases,
+  once,
+  lock: (scene) => contenders(scene, "lock", false),
+  election: (scene) => contenders(scene, "election", false),
+  config,
+  "lock-service": (scene) => contenders(scene, "lock", true),
+  "election-service": (scene) => contenders(scene, "election", true),
+  rights,
+};
+
+/** The checks of these workloads read the store's whole history. So members must not compact it by themselves. */
+export const KEEPS_PAST: ReadonlySet<string> = new Set([
+  ...["watches", "once", "lock", "election", "lock-service", "election-service", "rights"],
+]);
+
+/** Turns an error of a check into a violation, because members must answer the requests of the check. */
+export function answered(checking: Promise<Verdicts>): Promise<Verdicts> {
+  return checking.catch((error: unknown) => ({ "checks are answered": violation(String(error)) }));
+}
+
+/** Resolves with false after `limitMs`. */
+export async function eventually(clock: Clock, holds: () => boolean, limitMs: number): Promise<boolean> {
+  for (const end = clock.now() + limitMs; !holds(); await sleep(clock, 50)) if (clock.now() >= end) return false;
+  return true;
+}
+
+async function leases(scene: Scene): Promise<Load> {
+  const { clock, clients, note, onCall } = scene;
+  const workload = new LeaseWorkload({ clock, random: scene.random("leases"), clients, note, onCall });
+  return {
+    workload,
+    check: async () => {
+      const faults = scene.faults();
+      return {
+        "no lease is left behind": await leftLeases(clock, clients[0]!),
+        "no lease ends early": checkLeases(workload.lives, {
+          ...(faults.length === 0 ? { mostLateMs: LATE_MS + scene.slackMs } : {}),
+          ...(faults.includes("fast clock") ? { fastestClock: FASTEST_CLOCK } : {}),
+        }),
+      };
+    },
+    records: () => workload.lives.map((life) => ({ type: "lease", time: clock.now(), life })),
+  };
+}
+
+/** Nobody renews the leases any more, so after `LEASES_MS` they and their keys must be gone. */
+async function leftLeases(clock: Clock, client: Client): Promise<Verdict> {
+  await sleep(clock, LEASES_MS);
+  const { kvs } = await client.get("lease/", { prefix: true });
+  const { leases: ids } = await client.lease.list();
+  const left = [...ids.map(formatId), ...kvs.filter(({ lease }) => lease !== 0n).map((kv) => kv.keyText())];
+  return left.length === 0 ? OK : violation(`there still is ${left.join(", ")}`);
+}
+
+async function once(scene: Scene): Promise<Load> {
+  const { clock, clients, note } = scene;
+  const workload = new OnceWorkload({ clock, random: scene.random("once"), clients, note });
+  let stopPauses = (): void => {};
+  return {
+    workload,
+    start: () => {
+      if (scene.faults().length > 0) stopPauses = pauseClients(scene);
+    },
+    resume: async () => {
+      stopPauses();
+      return {};
+    },
+    check: async () => {
+      const effects = (await changesOf(clients[0]!, ONCE_PREFIX)).map(({ kv }) => onceEffect(kv));
+      return { "exactly once": checkExactlyOnce(workload.operations, effects) };
+    },
+  };
+}
+
+/**
+ * Pauses clients now and then, so that answers and time-outs come while they are paused. Returns a function that ends
+ * the pauses.
+ */
+function pauseClients({ clock, clients, pause, random }: Scene): () => void {
+  if (pause === undefined) return () => {};
+  const chance = random("client pauses");
+  let timer: Timer;
+  const next = (): void => {
+    timer = clock.after(chance() * 6_000, () => {
+      const machine = `client${randomInt(chance, 0, clients.length - 1)}`;
+      pause(machine, true);
+      clock.after(chance() < 0.5 ? chance() * 1_000 : chance() * 8_000, () => pause(machine, false));
+      next();
+    });
+  };
+  next();
+  return () => timer.cancel();
+}
+
+async function contenders(scene: Scene, kind: ContenderOptions["kind"], service: boolean): Promise<Load> {
+  const { clock, note, pause, slackMs } = scene;
+  const random = scene.random("recipes");
+  const clients = await scene.open("contender", randomInt(random, 3, 6));
+  const observers = await scene.open("observer", kind === "election" ? 3 : 0);
+  const workload = new ContenderWorkload({
+    ...{ kind, service, clock, random, clients, observers, note },
+    pause: pause && ((contender, isPaused) => pause(`contender${contender}`, isPaused)),
+  });
+  return {
+    workload,
+    resume: async () => {
+      workload.thaw();
+      const before = [...workload.turns];
+      const left = (): string[] =>
+        workload.turns.flatMap((turns, i) => (turns === before[i] ? [`contender ${i}`] : []));
+      return {
+        "progress resumes": (await eventually(clock, () => left().length === 0, PROGRESS_MS))
+          ? OK
+          : violation(`no turn within ${PROGRESS_MS} ms after the faults ended: ${left().join(", ")}`),
+      };
+    },
+    check: async () => {
+      const { tenures, effects, pauses, observed, proclaimed } = workload;
+      const landed = await landedEffects(scene.clients[0]!, kind);
+      const { "one holder at a time": alone, ...guarded } = checkFencing({ tenures, effects, landed, pauses, slackMs });
+      return {
+        ...guarded,
+        // If the leader's clock runs fast, a lease may end early. Then there are two holders, and only the guards of
+        // their writes help.
+        ...(scene.faults().includes("fast clock") || alone === undefined ? {} : { "one holder at a time": alone }),
+        ...(observers.length === 0
+          ? {}
+          : { "observers see leaders in order": checkObservations(observed, proclaimed) }),
+      };
+    },
+    metrics: () => {
+      const { tenures, effects, pauses } = workload;
+      const count = (outcome: Effect["outcome"]): number => effects.filter((each) => each.outcome === outcome).length;
+      return {
+        turns: tenures.length,
+        ...{ lost: tenures.filter(({ lost }) => lost).length, stops: pauses.length },
+        ...{ landed: count("landed"), refused: count("refused"), unknown: count("unknown") },
+        unguardedOverlaps: unguardedOverlaps(tenures),
+      };
+    },
+  };
+}
+
+async function rights(scene: Scene): Promise<Load> {
+  const { clock, clients, note } = scene;
+  const random = scene.random("rights");
+  const users = await Promise.all(
+    RIGHTS_USERS.map(async (name) => ({ name, client: (await scene.open(name, 1, { name, password: name }))[0]! })),
+  );
+  const [root] = await scene.open("root", 1, { name: "root", password: "root" });
+  const workload = new RightsWorkload({ clock, random, anybody: clients[0]!, root: root!, users, note });
+  return {
+    workload,
+    check: async () => ({ "only with the right": checkRights(workload.record(await workload.landed())) }),
+    metrics: () => workload.metrics,
+  };
+}
+
+async function config(scene: Scene): Promise<Load> {
+  const writers = await scene.open("writer", 2);
+  const watchers = await scene.open("watching", 6);
+  const workload = new ConfigWorkload({ random: scene.random("recipes"), writers, watchers });
+  return {
+    workload,
+    check: async () => {
+      await eventually(scene.clock, () => workload.caughtUp, CATCH_UP_MS);
+      const verdicts = workload.verdicts();
+      await workload.close();
+      return verdicts;
+    },
+    metrics: () => workload.metrics,
+  };
+}

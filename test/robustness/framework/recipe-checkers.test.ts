@@ -1,0 +1,99 @@
+/** The checkers of elections and configs find what was planted. */
+import { describe, expect, test } from "vitest";
+import { broken } from "../../support/verdicts.ts";
+import { type ConfigRecord, type ConfigSight, type ConfigWrite, checkConfig } from "./checkers/config.ts";
+import { checkObservations, type Observation } from "./checkers/observations.ts";
+
+describe("observers of an election", () => {
+  const seen = (create: number, mod: number, value: string): Observation => ({ key: `k${create}`, create, mod, value });
+  const values = new Set(["a", "a2", "b"]);
+  const check = (...observed: readonly Observation[]) => checkObservations({ one: [], two: observed }, values);
+
+  test("leaders in their order, also where a candidate spoke first: ok", () => {
+    expect(check(seen(2, 2, "a"), seen(2, 9, "a2"), seen(5, 5, "b"))).toEqual({ verdict: "ok" });
+  });
+  test.each<[string, readonly Observation[], string]>([
+    ["an older leader after a newer one", [seen(5, 5, "b"), seen(2, 9, "a2")], "two saw k2"],
+    ["older words after newer ones", [seen(2, 9, "a2"), seen(2, 2, "a")], "two saw k2"],
+    ["the same words twice", [seen(2, 2, "a"), seen(2, 2, "a")], "two saw k2"],
+    ["words of nobody", [seen(2, 2, "c")], "two saw c, which nobody proclaimed"],
+  ])("%s: violation", (_name, observed, message) => {
+    expect(check(...observed)).toMatchObject({ verdict: "violation", message: expect.stringContaining(message) });
+  });
+});
+
+describe("configs", () => {
+  const writes: readonly ConfigWrite[] = [
+    { revision: 2, text: "ok 1" },
+    { revision: 3, text: "bad 2" },
+    { revision: 5, text: undefined },
+    { revision: undefined, text: "ok 6" },
+    { revision: 7, text: "ok 7" },
+  ];
+  const value = (revision: number, text: string): ConfigSight => ({ kind: "value", revision, text });
+  const invalid = (revision: number): ConfigSight => ({ kind: "invalid", revision });
+  const absent = (revision: number): ConfigSight => ({ kind: "absent", revision });
+  const check = (seen: readonly ConfigSight[], more: Partial<ConfigRecord & { endsInvalid: boolean }> = {}) =>
+    broken(
+      checkConfig([{ name: "w", seen, current: "current" in more ? more.current : "ok 7" }], writes, {
+        ...{ isValid: (text) => text.startsWith("ok"), newest: "ok 7" },
+        endsInvalid: more.endsInvalid ?? false,
+      }),
+    );
+
+  test.each<[string, readonly ConfigSight[]]>([
+    ["all of it", [absent(1), value(2, "ok 1"), invalid(3), absent(5), value(6, "ok 6"), value(7, "ok 7")]],
+    ["the newest alone", [value(7, "ok 7")]],
+  ])("%s: ok", (_name, seen) => {
+    expect(check(seen)).toEqual({});
+  });
+
+  test.each<[string, readonly ConfigSight[], string, string]>([
+    [
+      "an invalid value told as one",
+      [value(3, "bad 2"), value(7, "ok 7")],
+      "configs report what was written",
+      "not valid",
+    ],
+    [
+      "another value than was written",
+      [value(2, "ok 9"), value(7, "ok 7")],
+      "configs report what was written",
+      "where ok 1",
+    ],
+    [
+      "a value that nobody wrote",
+      [value(4, "ok 9"), value(7, "ok 7")],
+      "configs report what was written",
+      "reported ok 9",
+    ],
+    [
+      "a valid value told as invalid",
+      [invalid(2), value(7, "ok 7")],
+      "configs report what was written",
+      "ok 1 of revision 2 as invalid",
+    ],
+    [
+      "a step back",
+      [value(7, "ok 7"), value(2, "ok 1"), value(7, "ok 7")],
+      "configs go forwards",
+      "revision 2 after revision 7",
+    ],
+    [
+      "one that was not told the end",
+      [value(2, "ok 1"), invalid(3)],
+      "configs end on the newest",
+      "reported invalid last",
+    ],
+  ])("%s: violation", (_name, seen, promise, message) => {
+    const found = check(seen);
+    expect(Object.keys(found)).toEqual([promise]);
+    expect(found[promise]).toContain(message);
+  });
+
+  test("one that stays behind, or was not told of an invalid end: violation", () => {
+    expect(check([value(7, "ok 7")], { current: "ok 6" })).toHaveProperty(["configs end on the newest"]);
+    expect(check([value(7, "ok 7")], { endsInvalid: true })).toHaveProperty(["configs end on the newest"]);
+    expect(check([], { current: undefined })).toHaveProperty(["configs end on the newest"]);
+  });
+});

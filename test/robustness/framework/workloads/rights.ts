@@ -1,0 +1,241 @@
+/**
+ * Users read, write and watch keys while an administrator grants and revokes their rights. Each right is a role with a
+ * new name, so that a delayed request cannot change a later right.
+ */
+import { decodeUtf8, encodeUtf8 } from "../../../../src/base/bytes.ts";
+import { type ErrorCode, StoreError } from "../../../../src/base/errors.ts";
+import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
+import type { Client } from "../../../../src/client/client.ts";
+import { type Clock, sleep } from "../../../../src/platform/clock.ts";
+import type { PermissionType } from "../../../../src/protocol/permission.ts";
+import { prefixEnd } from "../../../../src/protocol/range.ts";
+import type { Request, RequestOp, TxnRequest } from "../../../../src/protocol/requests.ts";
+import type { Response, ResultOf } from "../../../../src/protocol/responses.ts";
+import type { GrantedRight, RightsCall, RightsEffect, RightsRecord } from "../checkers/rights.ts";
+import { changesOf, Workload } from "./workload.ts";
+
+const PREFIX = "right/";
+const AREAS = ["a", "b", "c"];
+/** The name of each user is also the password. */
+export const RIGHTS_USERS: readonly string[] = ["ann", "ben", "cat"];
+const TYPES: readonly PermissionType[] = ["read", "write", "readwrite", "readwrite"];
+/** The mean pause of a user between two calls. */
+const THINK_MS = 60;
+/** The mean duration of a right. */
+const RIGHT_MS = 2_500;
+/** At most this many rights exist at one time. */
+const RIGHTS = 12;
+const TIMEOUT_MS = 5_000;
+
+interface User {
+  readonly name: string;
+  readonly client: Client;
+}
+
+interface RightsWorkloadOptions {
+  readonly clock: Clock;
+  readonly random: RandomSource;
+  /** A client that does not log in. */
+  readonly anybody: Client;
+  readonly root: Client;
+  readonly users: readonly User[];
+  readonly note?: (note: string, detail: string) => void;
+}
+
+type Mutable<T> = { -readonly [K in keyof T]: T[K] };
+
+export class RightsWorkload extends Workload {
+  readonly #o: RightsWorkloadOptions;
+  readonly #rights: Mutable<GrantedRight>[] = [];
+  readonly #calls: RightsCall[] = [];
+  readonly #seen: RightsEffect[] = [];
+  readonly #watches = new Set<{ close(): void }>();
+  #values = 0;
+
+  constructor(options: RightsWorkloadOptions) {
+    super();
+    this.#o = options;
+  }
+
+  start(): void {
+    this.finished.push(this.#run());
+  }
+
+  override async stop(): Promise<void> {
+    const stopped = super.stop();
+    for (const watch of this.#watches) watch.close();
+    await stopped;
+    // The checks that follow do not log in.
+    await this.#insist(this.#o.root, { kind: "authDisable" });
+  }
+
+  get metrics(): Readonly<Record<string, number>> {
+    const count = (end: RightsCall["end"]): number => this.#calls.filter((call) => call.end === end).length;
+    return { rights: this.#rights.length, answered: count("ok"), denied: count("denied"), seen: this.#seen.length };
+  }
+
+  /** Every write in the history of the store, with its user. */
+  async landed(): Promise<readonly RightsEffect[]> {
+    return (await changesOf(this.#o.root, PREFIX)).map(({ kv }) => ({
+      user: decodeUtf8(kv.value).split(" ")[0]!,
+      area: areaOf(kv.key),
+      revision: kv.modRevision,
+    }));
+  }
+
+  record(landed: readonly RightsEffect[]): RightsRecord {
+    return { rights: this.#rights, calls: this.#calls, effects: [...landed, ...this.#seen] };
+  }
+
+  async #run(): Promise<void> {
+    const { anybody, root, users } = this.#o;
+    const password = (name: string): Request => ({ kind: "userAdd", name, password: name });
+    for (const name of ["root", ...RIGHTS_USERS]) await this.#insist(anybody, password(name), "USER_EXISTS");
+    await this.#insist(anybody, { kind: "userGrantRole", name: "root", role: "root" });
+    await this.#insist(anybody, { kind: "authEnable" }, "UNAUTHENTICATED");
+    const hands = Array.from({ length: RIGHTS }, () => this.#grants(root));
+    const readers = users.flatMap((user) => [this.#user(user), this.#user(user), this.#watcher(user)]);
+    await Promise.all([...hands, ...readers]);
+  }
+
+  async #grants(root: Client): Promise<void> {
+    const { clock, random } = this.#o;
+    while (!this.isStopping) {
+      await sleep(clock, random() * THINK_MS * 10);
+      if (!this.isStopping) await this.#right(root);
+    }
+  }
+
+  async #right(root: Client): Promise<void> {
+    const { clock, random, note } = this.#o;
+    const [user, area, type] = [this.#one(RIGHTS_USERS), this.#one(AREAS), this.#one(TYPES)];
+    const role = `${user} ${area} ${type} ${++this.#values}`;
+    // If the outcome is unknown, the role may still appear at any time. So do not use this role.
+    const added = await this.call(() => root.request({ kind: "roleAdd", name: role }, { timeoutMs: TIMEOUT_MS }));
+    if (!("value" in added)) return;
+    const right: Mutable<GrantedRight> = {
+      ...{ user, area, reads: type !== "write", writes: type !== "read" },
+      ...{ after: added.value.header.revision, possibleFrom: clock.now() },
+      ...{ certainFrom: Infinity, certainUntil: Infinity, possibleUntil: Infinity, upTo: Infinity },
+    };
+    this.#rights.push(right);
+    const key = encodeUtf8(`${PREFIX}${area}/`);
+    await this.#insist(root, {
+      kind: "roleGrantPermission",
+      name: role,
+      permission: { type, key, rangeEnd: prefixEnd(key) },
+    });
+    await this.#insist(root, { kind: "userGrantRole", name: user, role });
+    right.certainFrom = clock.now();
+    note?.("right", role);
+    await sleep(clock, 2 * random() * RIGHT_MS);
+    right.certainUntil = clock.now();
+    const deleted = await this.#insist(root, { kind: "roleDelete", name: role }, "ROLE_NOT_FOUND");
+    right.upTo = (deleted ?? (await this.#insist(root, { kind: "authStatus" })))!.header.revision;
+    right.possibleUntil = clock.now();
+    note?.("right ends", role);
+  }
+
+  /** Repeats an idempotent request until it succeeds, or fails with `done`. */
+  async #insist<Q extends Request>(
+    client: Client,
+    request: Q,
+    done?: ErrorCode,
+  ): Promise<Response<ResultOf<Q>> | undefined> {
+    for (;;) {
+      const answer = await this.call(() => client.request(request, { timeoutMs: TIMEOUT_MS }));
+      if ("value" in answer) return answer.value;
+      if (done !== undefined && answer.error?.code === done) return undefined;
+      await sleep(this.#o.clock, 50);
+    }
+  }
+
+  async #user({ name, client }: User): Promise<void> {
+    const { clock, random } = this.#o;
+    while (!this.isStopping) {
+      await sleep(clock, 2 * random() * THINK_MS);
+      if (this.isStopping) return;
+      const request = this.#request(name);
+      const invoked = clock.now();
+      const answer = await this.call(() => client.request(request, { timeoutMs: TIMEOUT_MS }));
+      const isDenied = "error" in answer && answer.error?.code === "PERMISSION_DENIED";
+      this.#calls.push({
+        ...{ user: name, needs: needsOf(request), invoked, returned: clock.now() },
+        end: "value" in answer ? "ok" : isDenied ? "denied" : "failed",
+        isSerializable: request.kind === "range" && request.serializable === true,
+      });
+    }
+  }
+
+  #request(name: string): RequestOp {
+    const dice = this.#o.random();
+    if (dice < 0.3) return this.#put(name);
+    if (dice < 0.6) return this.#get(this.#o.random() < 0.3);
+    const [one, other] = [this.#op(name), this.#op(name)];
+    const inner: TxnRequest = { kind: "txn", compare: [], success: [this.#put(name)], failure: [] };
+    // Only one branch of the transaction runs, but the user needs the rights for both.
+    const branches = [[one], dice < 0.7 ? [inner] : [other]];
+    const [success, failure] = this.#o.random() < 0.5 ? branches : branches.reverse();
+    const key = encodeUtf8(`${PREFIX}${this.#one(AREAS)}/x`);
+    const compare = [{ key, result: "greater", target: "version", version: 0 } as const];
+    return { kind: "txn", compare, success: success!, failure: failure! };
+  }
+
+  #op(name: string): RequestOp {
+    return this.#o.random() < 0.5 ? this.#put(name) : this.#get(false);
+  }
+
+  #put(name: string): RequestOp {
+    const key = encodeUtf8(`${PREFIX}${this.#one(AREAS)}/${this.#one(["x", "y"])}`);
+    return { kind: "put", key, value: encodeUtf8(`${name} ${++this.#values}`), prevKv: this.#o.random() < 0.2 };
+  }
+
+  #get(serializable: boolean): RequestOp {
+    const key = encodeUtf8(`${PREFIX}${this.#one(AREAS)}/`);
+    return { kind: "range", key, rangeEnd: prefixEnd(key), serializable };
+  }
+
+  /** A watch ends when the user loses the right to read. */
+  async #watcher({ name, client }: User): Promise<void> {
+    const { clock } = this.#o;
+    while (!this.isStopping) {
+      const area = this.#one(AREAS);
+      const watch = client.watch(`${PREFIX}${area}/`, { prefix: true });
+      this.#watches.add(watch);
+      try {
+        for await (const { events } of watch) {
+          for (const { kv } of events) {
+            this.#seen.push({ user: name, area, revision: kv.modRevision, seenAt: clock.now() });
+          }
+        }
+      } catch (error) {
+        if (!StoreError.is(error)) this.unexpected.push(error);
+      }
+      this.#watches.delete(watch);
+      if (!this.isStopping) await sleep(clock, 200);
+    }
+  }
+
+  #one<T>(of: readonly T[]): T {
+    return of[randomInt(this.#o.random, 0, of.length - 1)]!;
+  }
+}
+
+const areaOf = (key: Uint8Array): string => decodeUtf8(key).split("/")[1]!;
+
+function needsOf(op: RequestOp): RightsCall["needs"] {
+  switch (op.kind) {
+    case "range":
+      return [{ area: areaOf(op.key), write: false }];
+    case "put": {
+      const area = areaOf(op.key);
+      return [{ area, write: true }, ...(op.prevKv === true ? [{ area, write: false }] : [])];
+    }
+    case "deleteRange":
+      return [{ area: areaOf(op.key), write: true }];
+    case "txn": {
+      const compared = op.compare.map(({ key }) => ({ area: areaOf(key), write: false }));
+      return [...compared, ...op.success.flatMap(needsOf), ...op.failure.flatMap(needsOf)];
+    }
+  }
+}

@@ -1,0 +1,123 @@
+/** Members check one password at a time. So after a restart, the users of a busy member wait for their logins. */
+import { describe, expect, onTestFinished, test } from "vitest";
+import type { StoreError } from "../../../src/base/errors.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import { SimulatedCluster } from "../../../src/testing/index.ts";
+import { failure } from "../../support/failure.ts";
+import { simulatedClient } from "../../support/simulated-client.ts";
+import { Story } from "../../support/story.ts";
+
+type Protocol = "quorate" | "etcd";
+
+class Scene extends Story {
+  readonly #protocol: Protocol;
+
+  constructor(nodes: number, protocol: Protocol) {
+    super(5, { nodes });
+    this.#protocol = protocol;
+  }
+
+  /** Each name is also the password. All may do everything. */
+  async users(names: readonly string[]): Promise<void> {
+    const ask = (request: Request): Promise<unknown> =>
+      this.world.settle(this.cluster.server(this.cluster.leader!)!.handle(request, { timeoutMs: 5_000 }));
+    for (const name of names) {
+      await ask({ kind: "userAdd", name, password: name });
+      await ask({ kind: "userGrantRole", name, role: "root" });
+    }
+    await ask({ kind: "authEnable" });
+  }
+
+  async client(name: string, password: string = name): Promise<Client> {
+    const urls = this.cluster.names.map(SimulatedCluster.clientUrl);
+    const at = this.#protocol === "etcd" ? urls.map(httpUrl) : urls;
+    const isOurs = this.#protocol === "quorate";
+    const client = await simulatedClient(this.world, name, at, undefined, isOurs, undefined, { name, password });
+    onTestFinished(() => client.close());
+    return client;
+  }
+
+  /** The error of a call, and how long the call took. */
+  async failure(call: Promise<unknown>): Promise<{ readonly error: StoreError; readonly afterMs: number }> {
+    const begunAt = this.world.clock.now();
+    const error = await this.world.settle(failure(call));
+    return { error, afterMs: this.world.clock.now() - begunAt };
+  }
+}
+
+describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protocol) => {
+  test("a hundred users log in at once after a restart, and calls, watches and leases go on", async () => {
+    const scene = await new Scene(1, protocol).ready();
+    const { world, cluster } = scene;
+    const names = ["root", ...Array.from({ length: 99 }, (_, i) => `user${i}`)];
+    await scene.users(names);
+    const clients: Client[] = [];
+    for (const name of names) {
+      const client = await scene.client(name);
+      await world.settle(client.get("a"));
+      clients.push(client);
+    }
+    const [first, second] = clients as [Client, Client];
+    const watch = first.watch("key", { prefix: true });
+    await world.settle(watch.opened());
+    const { id } = await world.settle(first.lease.grant(12));
+    const renewals = first.lease.keepAlive(id);
+    await world.settle(renewals.next());
+
+    cluster.kill("n1", "stays");
+    await world.runFor(100);
+    cluster.start("n1");
+    const patient = { timeoutMs: 30_000 };
+    const puts = clients.map((client, i) => client.put(`key${i}`, "1", patient));
+    await world.settle(Promise.all(puts));
+    let seen = 0;
+    while (seen < clients.length) seen += (await world.settle(watch.next())).value!.events.length;
+    for (const client of clients.slice(2)) await client.close();
+    await world.runFor(13_000);
+    expect((await world.settle(second.lease.timeToLive(id))).ttl).toBeGreaterThan(0);
+  });
+
+  test("a wrong password is told at once, although another member is dead", async () => {
+    const scene = await new Scene(3, protocol).ready();
+    await scene.users(["root"]);
+    const { cluster } = scene;
+    cluster.kill(cluster.names.find((name) => name !== cluster.leader)!, "stays");
+    const { error, afterMs } = await scene.failure((await scene.client("root", "wrong")).get("a"));
+    expect(error).toMatchObject({ code: "UNAUTHENTICATED", outcome: "rejected" });
+    expect(afterMs).toBeLessThan(1_000);
+  });
+});
+
+test("a client that cannot log in because most members are gone says so", async () => {
+  const scene = await new Scene(3, "quorate").ready();
+  const { cluster } = scene;
+  const client = await scene.client("ann");
+  // Users are off. Only a majority can say whether that is still true.
+  for (const name of ["n2", "n3"]) cluster.kill(name, "stays");
+  const { error, afterMs } = await scene.failure(client.put("a", "1", { timeoutMs: 8_000 }));
+  expect(error).toMatchObject({ outcome: "rejected", details: { missingMembers: expect.stringContaining("n2") } });
+  expect(error.message).toContain("1 of 3 members answers");
+  expect(afterMs).toBeLessThan(8_100);
+});
+
+test("a configuration goes on after somebody has deleted its user and created it again", async () => {
+  const scene = await new Scene(1, "quorate").ready();
+  const { world } = scene;
+  await scene.users(["root", "ann"]);
+  const [root, ann] = [await scene.client("root"), await scene.client("ann")];
+  await world.settle(root.put("limit", "1"));
+  const config = await world.settle(ConfigWatcher.open(ann, "limit", Number));
+  const updates = config.updates();
+  await world.settle(updates.next());
+  await world.settle(root.request({ kind: "userDelete", name: "ann" }));
+  expect((await scene.failure(updates.next())).error).toMatchObject({ code: "UNAUTHENTICATED" });
+  await world.settle(root.request({ kind: "userAdd", name: "ann", password: "ann" }));
+  await world.settle(root.request({ kind: "userGrantRole", name: "ann", role: "root" }));
+  await world.settle(root.put("limit", "2"));
+  expect(await world.until(() => config.current === 2, 15_000)).toBe(true);
+  const { value } = await world.settle(config.updates().next());
+  expect(value).toMatchObject({ kind: "value", value: 2 });
+});

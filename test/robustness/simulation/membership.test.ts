@@ -1,0 +1,323 @@
+/** Members come and go while the cluster serves, told on virtual time. */
+import { describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import type { MemberId } from "../../../src/base/ids.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import type { MembersResult } from "../../../src/protocol/responses.ts";
+import type { ServerOptions } from "../../../src/server/options.ts";
+import { Server } from "../../../src/server/server.ts";
+import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
+import type { Network } from "../../../src/transport/network.ts";
+import { simulatedClient } from "../../support/simulated-client.ts";
+
+async function started(
+  seed: number,
+  nodes = 3,
+  server: Partial<ServerOptions> = {},
+): Promise<{ world: SimulatedWorld; cluster: SimulatedCluster; leader: string }> {
+  const world = new SimulatedWorld({ seed });
+  const cluster = new SimulatedCluster(world, { nodes, server });
+  for (const name of cluster.names) cluster.start(name);
+  expect(await cluster.ready()).toBe(true);
+  // As in etcd, members count as healthy once they have been connected for 5 s.
+  await world.runFor(6_000);
+  return { world, cluster, leader: cluster.leader! };
+}
+
+const put: Request = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("1") };
+const get: Request = { kind: "range", key: encodeUtf8("a"), serializable: true };
+const call = { timeoutMs: 5_000 };
+
+async function bytesOf(stream: AsyncIterable<Uint8Array>): Promise<number> {
+  let bytes = 0;
+  for await (const part of stream) bytes += part.length;
+  return bytes;
+}
+
+/** The error with which a member ended. */
+async function ending(world: SimulatedWorld, server: Server): Promise<string | undefined> {
+  return (await world.settle(server.stopped))?.code;
+}
+
+describe("memberRemove", () => {
+  test("of a follower is answered, and the follower ends by name", async () => {
+    const { world, cluster, leader } = await started(201);
+    const away = cluster.server(cluster.names.find((name) => name !== leader)!)!;
+    const { result } = await world.settle(cluster.server(leader)!.handle({ kind: "memberRemove", id: away.id }, call));
+    expect(result.kind === "members" && result.members.map(({ id }) => id).includes(away.id)).toBe(false);
+    expect(await ending(world, away)).toBe("MEMBER_REMOVED");
+    await world.settle(cluster.server(leader)!.handle(put, call));
+  });
+
+  test("of the leader, asked of itself, is answered, and the others go on", async () => {
+    const { world, cluster, leader } = await started(202);
+    const old = cluster.server(leader)!;
+    const { result } = await world.settle(old.handle({ kind: "memberRemove", id: old.id }, call));
+    expect(result.kind).toBe("members");
+    expect(await ending(world, old)).toBe("MEMBER_REMOVED");
+    const others = cluster.names.filter((name) => name !== leader);
+    expect(
+      await world.until(() => others.some((name) => cluster.server(name)?.status().role === "leader"), 30_000),
+    ).toBe(true);
+    for (const name of others) await world.settle(cluster.server(name)!.handle(put, call));
+  });
+
+  test("of a member that is down leaves two that serve; when it comes back it is told, and ends by name", async () => {
+    const { world, cluster, leader } = await started(203);
+    const name = cluster.names.find((each) => each !== leader)!;
+    const id: MemberId = cluster.server(name)!.id;
+    cluster.kill(name, "cut");
+    await world.settle(cluster.server(leader)!.handle({ kind: "memberRemove", id }, call));
+    cluster.start(name);
+    expect(await world.until(() => cluster.server(name) !== undefined, 10_000)).toBe(true);
+    expect(await ending(world, cluster.server(name)!)).toBe("MEMBER_REMOVED");
+    // With an empty disk it cannot even begin.
+    cluster.kill(name, "cut");
+    world.host(name).replaceDisk();
+    cluster.failures.length = 0;
+    cluster.start(name);
+    expect(await world.until(() => cluster.failures.length > 0, 30_000)).toBe(true);
+    expect(cluster.failures[0]).toMatch(/did not open.*(has seen it with data|was removed from the cluster)/);
+    await world.settle(cluster.server(leader)!.handle(put, call));
+  });
+});
+
+/** M14: whoever stays alone may not be left in doubt about the change that left it alone. */
+describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%s)", (membershipTransition) => {
+  /** The other one serves by itself, and the removed one ends. */
+  async function alone(world: SimulatedWorld, cluster: SimulatedCluster, stays: string, goes: Server): Promise<void> {
+    expect(await world.until(() => cluster.server(stays)?.status().role === "leader", 60_000)).toBe(true);
+    await world.settle(cluster.server(stays)!.handle(put, call));
+    expect(await ending(world, goes)).toBe("MEMBER_REMOVED");
+  }
+  const gone = (server: Server) => () => !server.members().some(({ id }) => id === server.id);
+
+  test.each([211, 212, 213])("of the leader leaves one that serves (seed %i)", async (seed) => {
+    const { world, cluster, leader } = await started(seed, 2, { membershipTransition });
+    const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
+    await world.settle(goes.handle({ kind: "memberRemove", id: goes.id }, call));
+    await alone(world, cluster, stays, goes);
+  });
+
+  test.each([2, 20])("of the leader, which is cut off for %i s once it is removed", async (seconds) => {
+    const { world, cluster, leader } = await started(214, 2, { membershipTransition });
+    const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
+    const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
+    expect(await world.until(gone(goes), 5_000)).toBe(true);
+    cluster.cut(leader, stays);
+    cluster.cut(stays, leader);
+    await world.runFor(seconds * 1_000);
+    cluster.healCuts();
+    await world.settle(removing);
+    await alone(world, cluster, stays, goes);
+  });
+
+  test.each(["leader", "follower"])("of the %s, and the other one is killed as soon as that is known", async (role) => {
+    const { world, cluster, leader } = await started(215, 2, { membershipTransition });
+    const follower = cluster.names.find((name) => name !== leader)!;
+    const [goesName, stays] = role === "leader" ? [leader, follower] : [follower, leader];
+    const goes = cluster.server(goesName)!;
+    const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
+    expect(await world.until(gone(goes), 5_000)).toBe(true);
+    cluster.kill(stays, "cut");
+    await world.runFor(10_000);
+    cluster.start(stays);
+    await world.settle(removing);
+    await alone(world, cluster, stays, goes);
+  });
+
+  test("of the leader, and the other one stays away: the removed one waits, and gives what it has", async () => {
+    const { world, cluster, leader } = await started(219, 2, { membershipTransition });
+    const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
+    await world.settle(goes.handle(put, call));
+    const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
+    expect(await world.until(gone(goes), 5_000)).toBe(true);
+    cluster.kill(stays, "cut");
+    await world.runFor(60_000);
+    await world.settle(removing);
+    const refused = (server: Server) =>
+      world.settle(
+        server.handle(get, call).then(
+          () => "answered",
+          (error: Error) => error.message,
+        ),
+      );
+    expect(await refused(goes)).toMatch(/was removed from the cluster; it stays until .*: leave it running$/);
+    // Also when it was restarted meanwhile: what it waits for is in its log.
+    cluster.kill(leader, "cut");
+    cluster.start(leader);
+    expect(await world.until(() => cluster.server(leader) !== undefined, 10_000)).toBe(true);
+    await world.runFor(60_000);
+    expect(await refused(cluster.server(leader)!)).toMatch(/leave it running$/);
+    const endpoint = SimulatedCluster.clientUrl(leader);
+    const client = await simulatedClient(world, "saver", [endpoint]);
+    // Who asks no member in particular does not mean this one.
+    await expect(world.settle(bytesOf(client.snapshot()))).rejects.toMatchObject({ code: "MEMBER_REMOVED" });
+    const saved = await world.settle(bytesOf(client.snapshot({ endpoint })));
+    expect(saved).toBeGreaterThan(100);
+    await world.settle(client.close());
+    cluster.start(stays);
+    await alone(world, cluster, stays, cluster.server(leader)!);
+  });
+
+  test.each([216, 217, 218])(
+    "of the leader, and the power fails before the other's disk knows (seed %i)",
+    async (seed) => {
+      const { world, cluster, leader } = await started(seed, 2, { membershipTransition });
+      const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
+      const other = cluster.server(stays)!;
+      const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
+      expect(await world.until(() => !other.members().some(({ id }) => id === goes.id), 5_000)).toBe(true);
+      const { disk } = world.host(stays);
+      disk.stall(true);
+      await world.runFor(5_000);
+      cluster.kill(stays, "cut");
+      disk.stall(false);
+      cluster.start(stays);
+      await world.settle(removing);
+      await alone(world, cluster, stays, goes);
+    },
+  );
+});
+
+test("a member that was added and removed before its first start is told so when it joins", async () => {
+  const { world, cluster, leader } = await started(205);
+  const server = cluster.server(leader)!;
+  const added = await world.settle(server.handle({ kind: "memberAdd", peerUrls: ["ws://n4:7401"] }, call));
+  if (added.result.kind !== "members") throw new TypeError(added.result.kind);
+  const { member, members } = added.result;
+  await world.settle(server.handle({ kind: "memberRemove", id: member!.id }, call));
+  const bootstrap = { kind: "join", id: member!.id, clusterId: server.peerClusterId, members } as const;
+  const joining = Server.open(world.host("n4").boot(), { name: "n4", bootstrap, listenPeerUrl: "ws://n4:7401" });
+  await expect(world.settle(joining)).rejects.toMatchObject({ code: "MEMBER_REMOVED" });
+});
+
+test("the only founder of a cluster that has grown loses its data: no client takes its new cluster for the old one", async () => {
+  const { world, cluster } = await started(212, 1);
+  const client = await cluster.client("client");
+  void cluster.visit(Infinity);
+  const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
+  expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
+  await world.settle(client.put("a", "1"));
+  cluster.kill("n1", "stays");
+  world.host("n1").replaceDisk();
+  // Otherwise n1 stops as soon as the other member dials it.
+  cluster.kill(cluster.names[1]!, "stays");
+  cluster.start("n1");
+  expect(await world.until(() => cluster.server("n1")?.status().role === "leader", 30_000)).toBe(true);
+  const error = await world.settle(
+    client.get("a", call).then(
+      ({ kvs }) => kvs,
+      (reason: unknown) => reason,
+    ),
+  );
+  expect(error).toMatchObject({ code: "CLUSTER_MISMATCH" });
+});
+
+describe("a member that never ran starts although another one is lost", () => {
+  /** One of three is lost, and two of the members in the list are no majority of it. */
+  async function withOneLost(seed: number, replaces: boolean) {
+    const { world, cluster, leader } = await started(seed);
+    const client = await cluster.client("client");
+    const server = cluster.server(leader)!;
+    const [lost, old] = cluster.names.filter((name) => name !== leader);
+    if (replaces) {
+      const { id } = cluster.server(old!)!;
+      cluster.kill(old!, "cut");
+      await world.settle(server.handle({ kind: "memberRemove", id }, call));
+    }
+    const name = replaces ? old! : "n4";
+    const peerUrl = `ws://${name}:7401`;
+    const { result } = await world.settle(server.handle({ kind: "memberAdd", peerUrls: [peerUrl] }, call));
+    cluster.kill(lost!, "cut");
+    world.host(name).replaceDisk();
+    const start = async (bootstrap: ServerOptions["bootstrap"]): Promise<void> => {
+      await world.settle(Server.open(world.host(name).boot(), { name, bootstrap, listenPeerUrl: peerUrl }));
+      await world.settle(client.put("a", "1", { timeoutMs: 30_000 }));
+    };
+    return { server, result: result as MembersResult, start };
+  }
+
+  test("and it was added", async () => {
+    const { server, result, start } = await withOneLost(216, false);
+    const { member, members } = result;
+    await start({ kind: "join", id: member!.id, clusterId: server.peerClusterId, members, skipWaitForPeers: true });
+  });
+
+  test("and it has the list of the founders, because it replaces one", async () => {
+    const { start } = await withOneLost(217, true);
+    const members = ["n1", "n2", "n3"].map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
+    await start({ kind: "static", token: "simulation", members, skipWaitForPeers: true });
+  });
+});
+
+test("a client follows the members that have moved away from the addresses with which it was opened", async () => {
+  const { world, cluster } = await started(218, 1);
+  const client = await cluster.client("client");
+  await world.settle(client.put("a", "1"));
+  void cluster.visit(Infinity);
+  const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
+  expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
+  // The client asks once a minute.
+  await world.runFor(61_000);
+  const [old, now] = cluster.names.map((name) => cluster.server(name)!);
+  await world.settle(now!.handle({ kind: "memberRemove", id: old!.id }, call));
+  expect(await ending(world, old!)).toBe("MEMBER_REMOVED");
+  await world.settle(client.put("a", "2"));
+});
+
+test("moveLeader hands leadership to the member named, and refuses what cannot lead", async () => {
+  const { world, cluster, leader } = await started(204);
+  const target = cluster.server(cluster.names.find((name) => name !== leader)!)!;
+  await world.settle(cluster.server(leader)!.handle({ kind: "moveLeader", target: target.id }, call));
+  expect(target.status().role).toBe("leader");
+  const refused = await world.settle(
+    cluster
+      .server(leader)!
+      .handle({ kind: "moveLeader", target: target.id }, call)
+      .catch((error: { code: string }) => error.code),
+  );
+  expect(refused).toBe("NOT_LEADER");
+});
+
+describe("memberUpdate", () => {
+  test("after a restart members look first where an operator said, and then where the list of members says", async () => {
+    const { world, cluster, leader } = await started(215);
+    const away = cluster.names.find((name) => name !== leader)!;
+    const { id } = cluster.server(away)!;
+    const peerUrls = ["ws://moved:7401"];
+    await world.settle(cluster.server(leader)!.handle({ kind: "memberUpdate", id, peerUrls }, call));
+    // Until that is in the state on disk, too.
+    await world.runFor(60_000);
+    for (const name of cluster.names) cluster.kill(name, "stays");
+    const { network, ...host } = world.host(leader).boot();
+    const dialled: string[] = [];
+    const noting: Network = {
+      listen: (options) => network.listen(options),
+      dial: (url, options) => {
+        dialled.push(url);
+        return network.dial(url, options);
+      },
+    };
+    const members = cluster.names.map((name) => ({
+      name,
+      peerUrl: `ws://${name}:7401`,
+      clientUrl: `ws://${name}:7400`,
+    }));
+    const server = await world.settle(
+      Server.open(
+        { ...host, network: noting },
+        {
+          name: leader,
+          bootstrap: { kind: "static", token: "simulation", members },
+          listenPeerUrl: `ws://${leader}:7401`,
+        },
+      ),
+    );
+    const [old] = members.filter(({ name }) => name === away).map(({ peerUrl }) => peerUrl);
+    const places = (): string[] => dialled.filter((url) => url === old || url === peerUrls[0]);
+    expect(await world.until(() => places().length > 2, 60_000)).toBe(true);
+    expect(places().slice(0, 3)).toEqual([peerUrls[0], old, peerUrls[0]]);
+    server.kill();
+  });
+});

@@ -1,0 +1,140 @@
+/** Disks go back to an earlier moment, as if somebody put back the snapshots of virtual machines. */
+import { expect, test } from "vitest";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { findings } from "../../../src/health/checks.ts";
+import { named } from "../../../src/health/stats.ts";
+import { Story } from "../../support/story.ts";
+
+class OldDisks extends Story {
+  async put(value: string): Promise<void> {
+    const leader = this.cluster.server(this.cluster.leader!)!;
+    for (let i = 0; i < 20; i++) {
+      const request = { kind: "put", key: encodeUtf8(`k${i}`), value: encodeUtf8(value) } as const;
+      await this.settle(leader.handle(request, { timeoutMs: 5_000 }));
+    }
+    await this.world.runFor(2_000);
+  }
+
+  /** Writes, and then puts the disks of these members back. They are down afterwards. */
+  async goBack(names: readonly string[]): Promise<void> {
+    const back = names.map((name) => this.world.host(name).disk.remember());
+    await this.put("new");
+    for (const name of names) this.cluster.kill(name, "cut");
+    for (const putBack of back) putBack();
+  }
+
+  /** The errors of the members that stopped. */
+  get errors(): string {
+    return this.cluster.failures.splice(0).join();
+  }
+}
+
+test("a member with an old copy of its data stops, and its error has the way back", async () => {
+  const story = await new OldDisks(201).ready();
+  const { cluster, world } = story;
+  await story.put("old");
+  const [old] = story.followers;
+  await story.goBack([old!]);
+  for (let start = 0; start < 2; start++) {
+    cluster.start(old!);
+    expect(await world.until(() => cluster.failures.length > 0, 10_000)).toBe(true);
+    expect(story.errors).toMatch(new RegExp(`${old} stopped: WAL_CORRUPT.* old copy.*quorate member replace ${old}`));
+    cluster.kill(old!, "stays");
+  }
+});
+
+test("a member of another cluster with the same settings does not take part", async () => {
+  // The test cluster and the production cluster were started with the same configuration.
+  const story = new OldDisks(203);
+  const { cluster, world } = story;
+  const empty = cluster.names.map((name) => world.host(name).disk.remember());
+  await story.ready();
+  for (let i = 0; i < 3; i++) await story.put("test");
+  const ofTest = world.host("n3").disk.remember();
+  for (const name of cluster.names) cluster.kill(name, "cut");
+  for (const clear of empty) clear();
+  for (const name of cluster.names) cluster.start(name);
+  await story.ready();
+  await story.put("production");
+
+  cluster.kill("n3", "cut");
+  ofTest();
+  cluster.start("n3");
+  await world.runFor(5_000);
+  expect(cluster.server("n3")!.status()).toMatchObject({ leader: undefined });
+  // The two members of production still need each other.
+  const [stays, goes] = ["n1", "n2"];
+  cluster.kill(goes!, "stays");
+  await world.runFor(5_000);
+  expect(cluster.leader).toBeUndefined();
+  cluster.start(goes!);
+  expect(await world.until(() => cluster.leader !== undefined, 10_000)).toBe(true);
+  const get = { kind: "range", key: encodeUtf8("k0") } as const;
+  const { result } = await story.settle(cluster.server(stays!)!.handle(get, { timeoutMs: 5_000 }));
+  expect(result.kind === "range" && result.kvs.map(({ value }) => decodeUtf8(value))).toEqual(["production"]);
+});
+
+test("a majority goes back to old data: the member that still has the new data keeps it, and says so", async () => {
+  const story = await new OldDisks(202).ready();
+  const { cluster, world } = story;
+  await story.put("old");
+  const newest = story.followers[0]!;
+  const others = cluster.names.filter((name) => name !== newest);
+  await story.goBack(others);
+  const { applied } = cluster.server(newest)!.status();
+  cluster.kill(newest, "stays");
+  for (const name of others) cluster.start(name);
+  expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
+  await world.runFor(2_000);
+  for (let start = 0; start < 2; start++) {
+    cluster.start(newest);
+    expect(await world.until(() => cluster.failures.length > 0, 10_000)).toBe(true);
+    expect(story.errors).toMatch(
+      /DATA_DIR_MISMATCH.* has writes that the other members have lost.*Keep this directory/,
+    );
+    cluster.kill(newest, "stays");
+  }
+  // Without the others, the member still has everything.
+  for (const name of others) cluster.kill(name, "stays");
+  cluster.start(newest);
+  expect(await world.until(() => cluster.server(newest) !== undefined, 10_000)).toBe(true);
+  expect(cluster.server(newest)!.status().applied).toBe(applied);
+});
+
+test("a majority goes back to old data, and elects the same terms again: a member that differs is named, and stops", async () => {
+  const story = await new OldDisks(204).ready();
+  const { cluster, world } = story;
+  await story.put("old");
+  const stays = story.followers[0]!;
+  const others = cluster.names.filter((name) => name !== stays);
+  for (const name of cluster.names) cluster.kill(name, "stays");
+  const back = others.map((name) => world.host(name).disk.remember());
+  const begin = async (names: readonly string[], value: string): Promise<void> => {
+    for (const name of names) cluster.start(name);
+    expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
+    await story.put(value);
+  };
+  await begin(cluster.names, "upgraded");
+  for (const name of cluster.names) cluster.kill(name, "stays");
+  for (const putBack of back) putBack();
+  await begin(others, "rolled back");
+  await story.put("since then");
+  cluster.start(stays);
+  await world.runFor(5_000);
+
+  const { result } = await story.settle(
+    cluster.server(cluster.leader!)!.handle({ kind: "vitals" }, { timeoutMs: 5_000 }),
+  );
+  const found = result.kind === "vitals" ? findings(named(result)) : [];
+  expect(found).toMatchObject([{ id: "Differs", member: stays, command: `quorate member replace ${stays}` }]);
+  expect(await world.until(() => cluster.failures.length > 0, 70_000)).toBe(true);
+  const differs = new RegExp(`^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* other data than most members`);
+  expect(story.errors).toMatch(differs);
+  // Its service manager starts it again. It must not answer a single read.
+  cluster.kill(stays, "stays");
+  cluster.start(stays);
+  expect(await world.until(() => cluster.failures.length > 0 || cluster.server(stays) !== undefined, 10_000)).toBe(
+    true,
+  );
+  expect(story.errors).toMatch(differs);
+});

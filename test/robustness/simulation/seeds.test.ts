@@ -1,0 +1,294 @@
+/** Whole clusters under drawn faults. The fixed seeds find what was broken; the commit's seed finds something new. */
+import { execFileSync } from "node:child_process";
+import { describe, expect, test } from "vitest";
+import { FAULT_KINDS } from "../../../src/testing/index.ts";
+import { Counters, RARE_AT_LEAST, RARE_EVENTS } from "../framework/counters.ts";
+import { REGRESSIONS } from "./regressions.ts";
+import { type SimOptions, type SimReport, simulate } from "./simulate.ts";
+
+function commitSeed(): number {
+  try {
+    const commit = execFileSync("git", ["rev-parse", "HEAD"], {
+      encoding: "utf8",
+      stdio: ["ignore", "pipe", "ignore"],
+    });
+    return Number.parseInt(commit.slice(0, 8), 16);
+  } catch {
+    return 1; // an unpacked archive has no commit: the fixed seeds carry the run
+  }
+}
+
+/** What the fixed seeds went through together. */
+const struck = new Counters();
+const drawn = commitSeed();
+
+async function holds(options: SimOptions): Promise<SimReport> {
+  const report = await simulate(options);
+  if (options.seed !== drawn) {
+    for (const counts of [report.faults, report.rareEvents]) {
+      for (const [name, count] of Object.entries(counts)) struck.count(name, count);
+    }
+  }
+  const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict !== "ok");
+  const virtual = options.seconds === undefined ? "" : ` --virtual ${options.seconds}`;
+  const workload = options.workload === undefined ? "" : ` --workload ${options.workload}`;
+  const protocol = options.protocol === undefined ? "" : ` --protocol ${options.protocol}`;
+  const replay = `npm run sim -- --seed ${options.seed}${virtual}${workload}${protocol}`;
+  expect(broken, `replay: ${replay}`).toEqual([]);
+  expect(report.operations.ok).toBeGreaterThan(20);
+  return report;
+}
+
+describe("a cluster under faults keeps its promises", () => {
+  test.each([1, 2, 3, 4, 5, 6, 7, 8])("seed %i", async (seed) => {
+    await holds({ seed, seconds: 20 });
+  });
+
+  test(`seed ${drawn}, drawn from the commit`, async () => {
+    console.log(`seed drawn from the commit: npm run sim -- --seed ${drawn} --virtual 20`);
+    await holds({ seed: drawn, seconds: 20 });
+  });
+
+  test("every kind of fault at once strikes, and hashes are compared", async () => {
+    const report = await holds({ seed: 42, nodes: 3, seconds: 60, faults: FAULT_KINDS });
+    expect(report.hashComparisons).toBeGreaterThan(50);
+    expect(Object.values(report.faults).filter((count) => count > 0).length).toBeGreaterThan(6);
+  });
+
+  test("without faults nothing is refused", async () => {
+    const report = await holds({ seed: 9, nodes: 3, seconds: 10, faults: [] });
+    expect(report.operations.unknown).toBe(0);
+  });
+});
+
+describe("users do what their roles allow, and nothing else", () => {
+  test.each([2, 3])("seed %i", async (seed) => {
+    const { metrics } = await holds({ seed, seconds: 12, nodes: 3, workload: "rights" });
+    expect(metrics.denied).toBeGreaterThan(50);
+  });
+});
+
+describe("leases under faults keep their promises", () => {
+  test.each([21, 22, 23, 24, 25, 26, drawn])("seed %i", async (seed) => {
+    const report = await holds({ seed, seconds: 25, workload: "leases" });
+    expect(report.verdicts).toHaveProperty(["no lease is left behind"]);
+  });
+
+  test("every kind of fault at once, and what leases have left is committed often", async () => {
+    await holds({
+      seed: 27,
+      nodes: 3,
+      seconds: 60,
+      workload: "leases",
+      faults: FAULT_KINDS,
+      server: { leaseCheckpointIntervalMs: 700 },
+    });
+  });
+
+  test("without faults each ends within a second of its deadline", async () => {
+    const report = await holds({ seed: 28, nodes: 3, seconds: 20, workload: "leases", faults: [] });
+    expect(report.operations.unknown).toBe(0);
+  });
+});
+
+describe("watches under faults keep their promises", () => {
+  test.each([31, 32, 33, 34, 35, 36, drawn])("seed %i", async (seed) => {
+    const report = await holds({
+      seed,
+      seconds: 25,
+      workload: "watches",
+      server: { watchProgressIntervalMs: 700 },
+    });
+    for (const promise of ["ordered", "unique", "atomic", "reliable", "resumable"]) {
+      expect(report.verdicts).toHaveProperty([`watches are ${promise}`]);
+    }
+  });
+
+  test("every kind of fault at once, and catching up is by snapshot", async () => {
+    await holds({
+      seed: 37,
+      nodes: 3,
+      seconds: 40,
+      workload: "watches",
+      faults: FAULT_KINDS,
+      server: { trailingEntries: 1, trailingBytes: 200 },
+    });
+  });
+});
+
+describe("a quota that is hit again and again under faults, with little history kept", () => {
+  const drawn = commitSeed();
+  const options = { nodes: 3, clients: 6 } as const;
+  // A tenth of it, free when the alarm goes, is more than a put is reckoned at.
+  const server = {
+    quotaBytes: 4_000,
+    autoCompactionMode: "revision",
+    autoCompactionRetention: 2,
+    autoCompactionIntervalMs: 6_000,
+    flushIntervalMs: 200,
+  } as const;
+  test.each([41, 43, drawn])("seed %i", async (seed) => {
+    const report = await holds({ ...options, seed, seconds: 20, server });
+    // Refused writes are held against what is there: none of them may show.
+    expect(report.errors.NO_SPACE).toBeGreaterThan(5);
+    expect(report.verdicts).toHaveProperty(["alarms end by themselves"]);
+  });
+
+  test("every kind of fault at once", async () => {
+    const faults = FAULT_KINDS;
+    const report = await holds({
+      ...options,
+      seed: 44,
+      seconds: 40,
+      faults,
+      server: { ...server, trailingEntries: 3, trailingBytes: 600 },
+    });
+    expect(report.errors.NO_SPACE).toBeGreaterThan(5);
+  });
+});
+
+describe("writes are applied exactly once under faults", () => {
+  const drawn = commitSeed();
+  test.each([41, 42, 43, drawn])("seed %i", async (seed) => {
+    const report = await holds({ seed, seconds: 12, workload: "once" });
+    expect(report.verdicts).toHaveProperty(["exactly once"]);
+  });
+
+  test("every kind of fault at once, and registrations expire all the time", async () => {
+    await holds({
+      seed: 45,
+      nodes: 3,
+      seconds: 25,
+      workload: "once",
+      faults: FAULT_KINDS,
+      server: { clientIdleMs: 400, trailingEntries: 1, trailingBytes: 200 },
+    });
+  });
+});
+
+describe("locks, elections and configs under faults keep their promises", () => {
+  const drawn = commitSeed();
+  const SEEDS = {
+    lock: [51, 52, drawn],
+    election: [53, 55, 58, drawn],
+    "lock-service": [61, 62, drawn],
+    "election-service": [63, 64, drawn],
+    config: [57, drawn],
+  } as const;
+  const PROMISES = [
+    ...["no effect of an older token lands late", "effects match their answers", "tokens rise"],
+    ...["losses are learned in time", "progress resumes"],
+  ];
+
+  test.each(["lock", "election", "lock-service", "election-service"] as const)(
+    "%s: holders stopped past their TTL, others that die",
+    async (workload) => {
+      const totals = { turns: 0, lost: 0, stops: 0 };
+      for (const seed of SEEDS[workload]) {
+        const { verdicts, metrics, faults } = await holds({ seed, seconds: 20, workload });
+        if (!("fast clock" in faults)) expect(verdicts).toHaveProperty(["one holder at a time"]);
+        for (const promise of PROMISES) expect(verdicts).toHaveProperty([promise]);
+        if (workload.startsWith("election")) expect(verdicts).toHaveProperty(["observers see leaders in order"]);
+        if (seed === drawn) continue;
+        for (const name of ["turns", "lost", "stops"] as const) totals[name] += metrics[name] ?? 0;
+      }
+      // What is never lost is not tested. By the fixed seeds alone: what a commit draws may be a quiet run.
+      expect(totals.turns).toBeGreaterThan(20);
+      expect(totals.lost).toBeGreaterThan(0);
+      expect(totals.stops).toBeGreaterThan(5);
+    },
+  );
+
+  test("config: every watcher ends on the newest, through compactions", async () => {
+    for (const seed of SEEDS.config) {
+      const { verdicts, metrics } = await holds({ seed, seconds: 15, workload: "config" });
+      for (const promise of ["report what was written", "go forwards", "end on the newest"]) {
+        expect(verdicts).toHaveProperty([`configs ${promise}`]);
+      }
+      for (const kind of ["values", "invalid", "absent"]) expect(metrics[kind]).toBeGreaterThan(0);
+    }
+  });
+
+  test("every kind of fault at once", async () => {
+    await holds({ seed: 59, nodes: 3, seconds: 30, workload: "lock", faults: FAULT_KINDS });
+  });
+});
+
+describe("clients that speak etcd's gRPC, as to a real etcd, keep the promises too", () => {
+  test.each([
+    { seed: 71, workload: "kv" },
+    { seed: 72, workload: "watches" },
+    { seed: 73, workload: "lock" },
+  ])("$workload", async (options) => {
+    const faults = ["kill", "leader isolation"] as const;
+    const report = await holds({ ...options, seconds: 10, nodes: 3, protocol: "etcd", faults });
+    // They repeat no write whose outcome is unknown.
+    expect(report.operations.unknown).toBeGreaterThan(0);
+  });
+});
+
+/** So many clients that what arrives during one write to the log is several requests. */
+describe("requests that share an entry keep their promises under faults", () => {
+  const busy = { nodes: 3, clients: 12, thinkMs: 1 } as const;
+  test("of every kind", async () => {
+    const report = await holds({ ...busy, seed: 71, seconds: 3 });
+    expect(report.rareEvents["shared entry"]).toBeGreaterThan(50);
+  });
+
+  test("while members die, several at a time", async () => {
+    const faults = ["kill of several", "kill"] as const;
+    const report = await holds({ ...busy, seed: 83, seconds: 8, faults });
+    expect(report.rareEvents["shared entry"]).toBeGreaterThan(50);
+  });
+});
+
+/** Dense faults of every kind, and those of which rare things come. Together with the seeds above they reach everything. */
+describe("everything happens often", () => {
+  const all = { nodes: 3, seconds: 60, faults: FAULT_KINDS, meanPauseMs: 300 };
+  /** Faults are what these runs are for: a few dozen operations between two of them are enough. */
+  const calm = { ...all, thinkMs: 300 };
+  const RUNS: readonly SimOptions[] = [
+    { ...calm, seed: 51, workload: "append" },
+    { ...calm, seed: 52, workload: "watches" },
+    { ...calm, seed: 53, workload: "bank" },
+    { ...calm, seed: 54, workload: "set", server: { membershipTransition: "joint" } },
+    { ...calm, seed: 55, workload: "register" },
+    { ...calm, seed: 56, workload: "leases" },
+    { ...calm, seed: 57, seconds: 20, workload: "sweep" },
+    { ...all, seed: 61, faults: ["leader isolation", "candidate crash"] },
+    { ...all, seed: 62, faults: ["bit flip", "torn batch", "disk full"], workload: "bank" },
+    { ...all, seed: 63, faults: ["compaction", "kill"], workload: "watches", clients: 2 },
+    { ...all, seed: 65, faults: ["compaction"], workload: "watches", clients: 2 },
+    // A leader whose clients go on writing to it while it is alone has something to cut away afterwards.
+    {
+      ...{ ...all, seed: 64, faults: ["leader isolation"], clients: 12, meanPauseMs: 1_500 },
+      server: { trailingEntries: 5_000 },
+    },
+  ];
+  test.each(RUNS)("seed $seed, $workload", async (options) => {
+    await holds(options);
+  });
+
+  test.each(FAULT_KINDS)("the fixed seeds meet: %s", (kind) => {
+    expect(struck.get(kind), kind).toBeGreaterThanOrEqual(RARE_AT_LEAST);
+  });
+
+  test.each(RARE_EVENTS)("the fixed seeds reach: $name", ({ name }) => {
+    expect(struck.get(name), name).toBeGreaterThanOrEqual(RARE_AT_LEAST);
+  });
+});
+
+test("the same seed gives the same trace, byte for byte, and another seed another one", async () => {
+  const options = { nodes: 3, seconds: 10, keepTrace: true };
+  const one = await simulate({ ...options, seed: 5 });
+  const two = await simulate({ ...options, seed: 5 });
+  const other = await simulate({ ...options, seed: 6 });
+  expect(two.trace).toEqual(one.trace);
+  expect(two.traceHash).toBe(one.traceHash);
+  expect(two.history.toJsonLines()).toBe(one.history.toJsonLines());
+  expect(other.traceHash).not.toBe(one.traceHash);
+});
+
+describe.skipIf(REGRESSIONS.length === 0)("what once failed", () => {
+  for (const { found, ...options } of REGRESSIONS) test(`seed ${options.seed}: ${found}`, () => holds(options));
+});

@@ -1,0 +1,49 @@
+/** Where recipes run in tests: a member in memory, and a simulated cluster whose clients can be stopped. */
+import { onTestFinished, vi } from "vitest";
+import type { StoreError } from "../../src/base/errors.ts";
+import type { Client } from "../../src/client/client.ts";
+import type { Node } from "../../src/node/node.ts";
+import type { Request } from "../../src/protocol/requests.ts";
+import { Server } from "../../src/server/server.ts";
+import type { Host } from "../../src/testing/index.ts";
+import { failure } from "./failure.ts";
+import { openNode } from "./node.ts";
+import { Story } from "./story.ts";
+
+export { failure };
+
+export interface Member {
+  readonly node: Node;
+  readonly client: Client;
+  /** What the client has asked so far. */
+  readonly asked: () => readonly Request[];
+}
+
+export async function member(): Promise<Member> {
+  const node = await openNode();
+  // What arrives at the member, but for what a client says of itself.
+  const spy = vi.spyOn(Server.prototype, "answer");
+  onTestFinished(() => spy.mockRestore());
+  const asked = () => spy.mock.calls.map(([request]) => request).filter(({ kind }) => kind !== "register");
+  return { node, client: node.client(), asked };
+}
+
+/** Three members and clients on hosts of their own, on virtual time. */
+export class Stage extends Story {
+  #clients = 0;
+
+  static open(seed: number): Promise<Stage> {
+    return new Stage(seed).ready();
+  }
+
+  async client(): Promise<{ readonly client: Client; readonly host: Host }> {
+    const name = `client${this.#clients++}`;
+    const client = await this.cluster.client(name);
+    onTestFinished(() => client.close());
+    return { client, host: this.world.host(name) };
+  }
+
+  failure(promise: Promise<unknown>): Promise<StoreError> {
+    return this.world.settle(failure(promise));
+  }
+}

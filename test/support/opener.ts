@@ -1,0 +1,47 @@
+/**
+ * A thread or a process that does with directories what it is told: `{ open }` as often as `times` says, all at once; `{ restore, file }`;
+ * `{ put }` writes so many large values; `{ cwd }` changes its working directory; `{ copy, to }` copies
+ * a directory. It answers with a list of codes, "done" for success, and
+ * keeps what it opened until `{ close: true }`.
+ */
+import { cpSync } from "node:fs";
+import { parentPort } from "node:worker_threads";
+import { Node, restoreSnapshot, StoreError } from "../../src/index.ts";
+
+export interface Order {
+  readonly open?: string;
+  readonly times?: number;
+  readonly restore?: string;
+  readonly file?: string;
+  readonly put?: number;
+  readonly cwd?: string;
+  readonly copy?: string;
+  readonly to?: string;
+  readonly close?: boolean;
+}
+
+const LARGE = "x".repeat(500_000);
+const open: Node[] = [];
+
+async function carryOut({ open: dir, restore, file, put = 0, cwd, copy, to, close }: Order): Promise<void> {
+  if (cwd !== undefined) process.chdir(cwd);
+  if (copy !== undefined) cpSync(copy, to!, { recursive: true });
+  for (let i = 0; i < put; i++) await open[0]!.client().put(`large/${i}`, LARGE);
+  if (dir !== undefined) open.push(await Node.open({ dir }));
+  else if (restore !== undefined) await restoreSnapshot({ dir: restore, file: file! });
+  else if (close) for (const node of open.splice(0)) await node.close();
+}
+
+async function answer(order: Order): Promise<void> {
+  const codes = Array.from({ length: order.times ?? 1 }, () =>
+    carryOut(order).then(
+      () => "done",
+      (error) => (StoreError.is(error) ? `${error.code}` : String(error)),
+    ),
+  );
+  const all = await Promise.all(codes);
+  if (parentPort === null) process.send!(all);
+  else parentPort.postMessage(all);
+}
+
+(parentPort ?? process).on("message", (order: Order) => void answer(order));

@@ -1,0 +1,79 @@
+/** Folders outside the project, as its users have them. */
+import { execFile } from "node:child_process";
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { promisify } from "node:util";
+import { MAIN } from "./cli.ts";
+
+/** The project, with its build. */
+export const ROOT: string = join(dirname(MAIN), "..");
+
+const execute = promisify(execFile);
+
+/** Standard output. Rejects with everything that was printed when the command fails. */
+export async function run(cwd: string, command: string, ...args: readonly string[]): Promise<string> {
+  // This test is itself run by npm: what npm tells its children is not for a user's npm.
+  const env = Object.entries(process.env).filter(
+    ([name]) => !/^(npm_(lifecycle|package|command|execpath)|VITEST)/.test(name),
+  );
+  return (await execute(command, args, { cwd, env: Object.fromEntries(env) })).stdout;
+}
+
+/**
+ * What `git clone` would give, with changes that are not committed yet: no `node_modules`, no `dist`. Only the files from which the container
+ * image is built too, so none that the build needs can be missing there.
+ */
+export async function freshClone(to: string): Promise<void> {
+  const ignored = readFileSync(join(ROOT, "deploy/Dockerfile.dockerignore"), "utf8");
+  const wanted = [...ignored.matchAll(/^!(.+)$/gm)].map(([, pattern]) => pattern!);
+  const list = ["ls-files", "--cached", "--others", "--exclude-standard", "--deduplicate"];
+  const files = await run(ROOT, "git", ...list, "--", ...wanted);
+  const deleted = new Set((await run(ROOT, "git", "ls-files", "--deleted")).split("\n"));
+  for (const file of files.split("\n")) {
+    if (file === "" || deleted.has(file)) continue;
+    mkdirSync(dirname(join(to, file)), { recursive: true });
+    cpSync(join(ROOT, file), join(to, file));
+  }
+}
+
+/** `node_modules` with the packages named, as they are installed here. */
+export function withPackages(dir: string, ...names: readonly string[]): void {
+  mkdirSync(join(dir, "node_modules"), { recursive: true });
+  for (const name of names) {
+    mkdirSync(dirname(join(dir, "node_modules", name)), { recursive: true });
+    symlinkSync(name === "quorate" ? ROOT : join(ROOT, "node_modules", name), join(dir, "node_modules", name));
+  }
+}
+
+/**
+ * A project whose only dependency is this package. The versions of its libraries are those that are installed here, so npm finds them in its
+ * cache after `npm ci`.
+ */
+function dependOn(dir: string, { filename, integrity, version }: Packed): void {
+  const { packages } = JSON.parse(readFileSync(join(ROOT, "package-lock.json"), "utf8")) as {
+    packages: Record<string, { readonly dev?: boolean; readonly dependencies?: object; readonly bin?: object }>;
+  };
+  const dependencies = { quorate: `file:${filename}` };
+  const { bin, dependencies: needed } = packages[""]!;
+  const quorate = { version, integrity, resolved: dependencies.quorate, bin, dependencies: needed };
+  const libraries = Object.entries(packages).filter(([path, { dev }]) => path !== "" && dev !== true);
+  const locked = { "": { dependencies }, "node_modules/quorate": quorate, ...Object.fromEntries(libraries) };
+  writeFileSync(join(dir, "package.json"), JSON.stringify({ dependencies }));
+  writeFileSync(join(dir, "package-lock.json"), JSON.stringify({ lockfileVersion: 3, packages: locked }));
+}
+
+interface Packed {
+  readonly filename: string;
+  readonly integrity: string;
+  readonly version: string;
+  readonly files: readonly { readonly path: string }[];
+}
+
+/** Installs the packed file in an empty folder. Gives the files in it. */
+export async function installPacked(dir: string): Promise<readonly string[]> {
+  const output = await run(ROOT, "npm", "pack", "--ignore-scripts", "--json", "--pack-destination", dir);
+  const [packed] = JSON.parse(output) as [Packed];
+  dependOn(dir, packed);
+  await run(dir, "npm", "ci", "--prefer-offline", "--no-audit", "--no-fund");
+  return packed.files.map(({ path }) => path);
+}

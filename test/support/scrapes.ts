@@ -1,0 +1,263 @@
+/**
+ * Members in the simulator, where an hour takes a moment, and what Prometheus would read of them. `promtool` evaluates rules on that. Tests
+ * that need it are skipped by name where it is missing (Debian package prometheus).
+ */
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { expect } from "vitest";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { leaseId } from "../../src/base/ids.ts";
+import { type Finding, findings } from "../../src/health/checks.ts";
+import { named } from "../../src/health/stats.ts";
+import { NodeMetrics } from "../../src/node/metrics.ts";
+import type { Logger } from "../../src/platform/log.ts";
+import type { Request } from "../../src/protocol/requests.ts";
+import type { VitalsResult } from "../../src/protocol/responses.ts";
+import type { ApplierTurns } from "../../src/replica/applier.ts";
+import type { ProcessFigures } from "../../src/server/metrics/histograms.ts";
+import type { ServerOptions } from "../../src/server/options.ts";
+import { Server } from "../../src/server/server.ts";
+import { SimulatedWorld, type WorldOptions } from "../../src/testing/world.ts";
+import { requestIn } from "./memory-exchange.ts";
+
+export const RULES: string = resolve("deploy/prometheus/alerts.yml");
+export const hasPromtool: boolean = spawnSync("promtool", ["--version"]).status === 0;
+if (!hasPromtool) console.warn("alert rules are not tested: there is no promtool (Debian package prometheus)");
+
+export const NAMES: readonly string[] = ["n1", "n2", "n3"];
+const SCRAPE_S = 60;
+/** Between two steps of a scenario. */
+const STEP_S = 5;
+const DAY_MS = 24 * 3_600_000;
+const LEASE = leaseId(7n);
+
+export function accepts(...args: readonly string[]): void {
+  const ran = spawnSync("promtool", args, { encoding: "utf8" });
+  expect(`${ran.stdout}${ran.stderr}`).toContain("SUCCESS");
+}
+
+/** What Prometheus has read, as series for `promtool`. */
+export class Scrapes {
+  /** What `quorate doctor` would have found at any time. */
+  readonly found = new Set<string>();
+  readonly #series = new Map<string, string[]>();
+  readonly #files: readonly string[];
+  /** What names the figures that are kept. The others would only take time. */
+  readonly #users: string;
+  #rounds = 0;
+
+  /** `files`: of rules. `users`: what else reads figures. */
+  constructor(files: readonly string[] = [RULES], users = "") {
+    this.#files = files;
+    this.#users = files.map((file) => readFileSync(file, "utf8")).join("") + users;
+  }
+
+  /** The page of each member that Prometheus knows, or `undefined` if it does not answer. */
+  add(pages: ReadonlyMap<string, string | undefined>): void {
+    for (const [instance, page] of pages) {
+      this.#put(`up{job="quorate",instance="${instance}"}`, page === undefined ? "0" : "1");
+      for (const [, name, labels = "", value] of (page ?? "").matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)) {
+        if (!this.#users.includes(name!.replace(/_(sum|count)$/, ""))) continue;
+        this.#put(`${name}{job="quorate",instance="${instance}"${labels === "" ? "" : `,${labels}`}}`, value!);
+      }
+    }
+    this.#rounds += 1;
+    for (const values of this.#series.values()) if (values.length < this.#rounds) values.push("stale");
+  }
+
+  #put(series: string, value: string): void {
+    let values = this.#series.get(series);
+    if (values === undefined) {
+      values = Array.from({ length: this.#rounds }, () => "_");
+      this.#series.set(series, values);
+    }
+    values.push(value);
+  }
+
+  /** Each alert that fired at any time, among those that `only` selects. */
+  check(firing: readonly string[], only: string): void {
+    const expr = `group by (alertname) (count_over_time(ALERTS{alertstate="firing"${only}}[${this.#minutes}m]))`;
+    this.#expect([{ expr, samples: firing.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })) }]);
+  }
+
+  /** Each of these is a number at the end. */
+  haveValues(exprs: readonly string[]): void {
+    this.#expect(exprs.map((expr) => ({ expr: `group((${expr}) >= 0)`, samples: [{ labels: "{}", value: 1 }] })));
+  }
+
+  get #minutes(): number {
+    return Math.ceil((this.#rounds * SCRAPE_S) / 60);
+  }
+
+  #expect(results: readonly { readonly expr: string; readonly samples: readonly object[] }[]): void {
+    // etcd's calls are counted for each method and code, most of them never used.
+    const isUsed = (series: string, values: readonly string[]): boolean =>
+      !series.startsWith("grpc_") || values.some((value) => value !== "0");
+    const input = [...this.#series]
+      .filter(([series, values]) => isUsed(series, values))
+      .map(([series, values]) => ({ series, values: values.join(" ") }));
+    const plan = {
+      rule_files: this.#files,
+      evaluation_interval: "60s",
+      tests: [
+        {
+          interval: `${SCRAPE_S}s`,
+          input_series: input,
+          promql_expr_test: results.map(({ expr, samples }) => ({
+            ...{ expr, exp_samples: samples },
+            eval_time: `${this.#minutes}m`,
+          })),
+        },
+      ],
+    };
+    const dir = mkdtempSync(join(tmpdir(), "quorate-rules-"));
+    try {
+      // JSON is YAML too.
+      writeFileSync(join(dir, "test.yml"), JSON.stringify(plan));
+      accepts("test", "rules", join(dir, "test.yml"));
+    } finally {
+      rmSync(dir, { recursive: true });
+    }
+  }
+}
+
+export interface Scenario {
+  readonly minutes?: number;
+  readonly world?: Omit<WorldOptions, "seed">;
+  readonly server?: Partial<ServerOptions>;
+  /** Days until the certificates end. */
+  readonly certificateDays?: number;
+  /** What the system says of each process. */
+  readonly process?: Partial<ProcessFigures>;
+  readonly log?: Logger;
+  /** How fast members apply entries. Default: applying takes no virtual time. */
+  readonly turns?: ApplierTurns;
+  /** Called once, after two minutes of normal load. */
+  readonly cause?: (cluster: Cluster) => void;
+  /** Called each five seconds from then on. */
+  readonly load?: (cluster: Cluster, second: number) => void;
+}
+
+/** The event loop and the disk are those of the test, so each scenario says what they are. */
+class PlantedMetrics extends NodeMetrics {
+  readonly #planted: Partial<ProcessFigures>;
+
+  constructor(planted: Partial<ProcessFigures>) {
+    super();
+    this.#planted = { loopDelayP99Us: 0, loopDelayMaxUs: 0, ...planted };
+  }
+
+  override process(): ProcessFigures {
+    return { ...super.process(), ...this.#planted };
+  }
+}
+
+export class Cluster {
+  readonly world: SimulatedWorld;
+  readonly servers = new Map<string, Server>();
+
+  readonly #begunAt: number;
+
+  constructor(options: Omit<WorldOptions, "seed"> = {}) {
+    this.world = new SimulatedWorld({ seed: 5, ...options });
+    this.#begunAt = this.world.clock.wallNow();
+  }
+
+  async open({ server, certificateDays = 90, process, log, turns }: Scenario): Promise<void> {
+    const clientCertificateEndsAt = this.#begunAt + certificateDays * DAY_MS;
+    const members = NAMES.map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
+    const opening = NAMES.map(async (name) => {
+      const options = {
+        ...{ name, listenClientUrl: `ws://${name}:7400`, listenPeerUrl: `ws://${name}:7401` },
+        ...{ tickMs: 500, heartbeatMs: 500, electionTimeoutMs: 3_000 },
+        bootstrap: { kind: "static", token: "alerts", members } as const,
+        ...server,
+      };
+      const metrics = new PlantedMetrics({ clientCertificateEndsAt, ...process });
+      this.servers.set(name, await Server.open({ ...this.world.host(name).boot(log), turns }, options, metrics));
+    });
+    await this.world.settle(Promise.all(opening));
+    await this.world.runFor(10_000);
+  }
+
+  get leader(): string {
+    return [...this.servers].find(([, server]) => server.status().role === "leader")?.[0] ?? "";
+  }
+
+  /** Through n1, which no scenario kills. What comes of it is for the metrics to tell. */
+  ask(request: Request, timeoutMs = 5_000): void {
+    this.servers
+      .get("n1")
+      ?.handle(request, { timeoutMs })
+      .catch(() => {});
+  }
+
+  /** As a client of etcd does. */
+  askAsEtcd(path: string, body: object): void {
+    requestIn(this.world, "client", "ws://n1:7400", { method: "POST", path: `/v3/${path}`, headers: {} }).then(
+      (call) => {
+        call.write(encodeUtf8(JSON.stringify(body)));
+        call.end();
+      },
+      () => {},
+    );
+  }
+
+  /** As a leader does that is stopped. */
+  moveLeader(): void {
+    const { leader } = this;
+    const [, next] = [...this.servers].find(([name]) => name !== leader)!;
+    void this.servers.get(leader)!.handle({ kind: "moveLeader", target: next.status().id }, { timeoutMs: 5_000 });
+  }
+
+  put(key: string, bytes = 10): void {
+    this.ask({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) });
+  }
+
+  kill(name: string): void {
+    this.world.host(name).kill("stays");
+    this.servers.get(name)?.kill();
+    this.servers.delete(name);
+  }
+
+  /** As a member sees it. No scenario kills n1. */
+  async findings(name: string = "n1"): Promise<readonly Finding[]> {
+    const asked = this.servers.get(name)!.handle({ kind: "vitals" }, { timeoutMs: 5_000 });
+    return asked.then(({ result }) => findings(named(result as VitalsResult)));
+  }
+
+  async pages(): Promise<ReadonlyMap<string, string | undefined>> {
+    const pages = new Map<string, string | undefined>();
+    // For `promtool` time begins at 0.
+    const moved = (_: string, series: string, time: string): string =>
+      `${series} ${Number(time) - this.#begunAt / 1_000}`;
+    for (const name of NAMES) {
+      const page = await this.servers.get(name)?.metricsPage();
+      pages.set(name, page?.replace(/^(quorate_(?:clock|certificate_expiry_timestamp)_seconds\S*) (\S+)$/gm, moved));
+    }
+    return pages;
+  }
+}
+
+export async function watched(scenario: Scenario, scrapes: Scrapes = new Scrapes()): Promise<Scrapes> {
+  const cluster = new Cluster(scenario.world);
+  await cluster.open(scenario);
+  cluster.ask({ kind: "leaseGrant", id: LEASE, ttl: 60 });
+  const seconds = 60 * (scenario.minutes ?? 14);
+  for (let second = 0; second < seconds; second += STEP_S) {
+    if (second === 120) scenario.cause?.(cluster);
+    if (second >= 120) scenario.load?.(cluster, second);
+    cluster.put(`k${second % 100}`);
+    if (second % 20 === 0) cluster.ask({ kind: "leaseKeepAlive", id: LEASE });
+    await cluster.world.runFor(1_000 * STEP_S);
+    if (second % SCRAPE_S !== 0) continue;
+    scrapes.add(await cluster.pages());
+    void cluster.findings().then((found) => {
+      for (const { id } of found) scrapes.found.add(id);
+    });
+  }
+  for (const name of cluster.servers.keys()) cluster.kill(name);
+  return scrapes;
+}

@@ -1,0 +1,102 @@
+/** Three members in this process, as a program would embed them, and whether they hold the same. */
+import { afterAll, expect, onTestFailed } from "vitest";
+import { type Client, Node, StoreError } from "../../src/index.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+
+export interface State {
+  /** 16 digits over everything replicated. */
+  readonly stateHash: string;
+  /** etcd's hash of the keys' history. */
+  readonly hashKv: number;
+}
+
+export class Trio implements AsyncDisposable {
+  readonly nodes: readonly Node[];
+  /** In process, at the member that leads. */
+  readonly leading: Client;
+  /** In process, at one that follows. */
+  readonly following: Client;
+
+  private constructor(nodes: readonly Node[], leader: Node) {
+    this.nodes = nodes;
+    this.leading = leader.client();
+    this.following = nodes.find((node) => node !== leader)!.client();
+  }
+
+  static async open(): Promise<Trio> {
+    const port = await freeBlock(3);
+    const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+    const nodes = await Promise.all(peers.map(({ name }) => Node.open({ name, peers })));
+    // Answered by whoever leads; from then on all know who that is.
+    await nodes[0]!.client().put("first", "1", { timeoutMs: 60_000 });
+    let leader: Node | undefined;
+    while (leader === undefined) {
+      leader = nodes.find((node) => node.leader === node.id);
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+    return new Trio(nodes, leader);
+  }
+
+  /** Of each member, once all have applied the same entries. Rejects if one has stopped. */
+  async states(): Promise<readonly State[]> {
+    const clients = this.nodes.map((node) => node.client());
+    try {
+      const { header } = await this.leading.get("first", { timeoutMs: 60_000 });
+      for (;;) {
+        const all = await Promise.all(clients.map((client) => client.status("this member")));
+        if (new Set(all.map(({ raftAppliedIndex }) => raftAppliedIndex)).size > 1) continue;
+        const { revision } = header;
+        const hashes = await Promise.all(clients.map((client) => client.hashKv("this member", { revision })));
+        return all.map(({ stateHash }, i) => ({ stateHash, hashKv: hashes[i]!.hash }));
+      }
+    } finally {
+      for (const client of clients) await client.close();
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const node of this.nodes) await node.close({ handOver: false });
+  }
+}
+
+/** One for all cases, until one fails: the next one begins with members that hold the same. */
+let shared: Trio | undefined;
+
+export async function trio(): Promise<Trio> {
+  const members = (shared ??= await Trio.open());
+  onTestFailed(async () => {
+    shared = undefined;
+    await members[Symbol.asyncDispose]();
+  });
+  return members;
+}
+
+export async function expectSame(members: Trio): Promise<void> {
+  const states = await members.states().catch((error: unknown) => [String(error)]);
+  expect(states).toEqual([states[0], states[0], states[0]]);
+}
+
+afterAll(() => shared?.[Symbol.asyncDispose]());
+
+/** What a caller asks of the leader and of a follower: taken, or refused by name before anybody took it. */
+export async function expectSameOrRefused(call: (client: Client) => Promise<unknown>): Promise<void> {
+  const members = await trio();
+  await members.leading.put("odd", "1");
+  for (const client of [members.leading, members.following]) {
+    // An operation of a transaction is refused where it is made, before there is a promise.
+    const error: unknown = await (async () => call(client))().then(
+      () => undefined,
+      (reason) => reason,
+    );
+    if (error === undefined) continue;
+    expect(error).toBeInstanceOf(StoreError);
+    expect(error).toMatchObject({ outcome: "rejected" });
+  }
+  await expectSame(members);
+}
+
+/** As JavaScript gives it: nothing is checked. */
+// biome-ignore lint/suspicious/noExplicitAny: the very point
+export const untyped = (value: unknown): any => value;
+
+export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

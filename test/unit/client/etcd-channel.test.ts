@@ -1,0 +1,209 @@
+/** A channel to an etcd, where that says what no etcd says today, or nothing more. */
+import { createServer } from "node:http2";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { openEtcdChannel } from "../../../src/client/etcd/channel.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import type { Credentials } from "../../../src/protocol/identity.ts";
+import { SimulatedWorld } from "../../../src/testing/index.ts";
+import type { ClientChannel } from "../../../src/transport/client-channel.ts";
+import type { HttpCall, HttpCaller } from "../../../src/transport/http-client.ts";
+import { dialHttp2 } from "../../../src/transport/node/http2-client.ts";
+import { listen } from "../../support/listen.ts";
+
+/** Cluster, member, revision and term 1; release 3.6.0; term 1 has no leader. */
+const LEADERLESS = [10, 8, 8, 1, 16, 1, 24, 1, 32, 1, 18, 5, ...encodeUtf8("3.6.0"), 48, 1];
+/** The same, and member 1 leads. */
+const STATUS = [...LEADERLESS, 32, 1];
+/** The same header, and the token "t". */
+const TOKEN = [10, 8, 8, 1, 16, 1, 24, 1, 32, 1, 18, 1, ...encodeUtf8("t")];
+/** A field that is longer than the message. */
+const TORN = [10, 100, 1];
+
+const message = (body: readonly number[], flags = 0): Uint8Array => Uint8Array.of(flags, 0, 0, 0, body.length, ...body);
+
+/** A channel to a server that says who it is, and answers everything else with `answer`. */
+async function channelTo(answer: Uint8Array, credentials?: { name: string; password: string }): Promise<ClientChannel> {
+  const server = createServer();
+  server.on("stream", (stream, headers) => {
+    stream.on("error", () => {});
+    stream.respond({ ":status": 200, "content-type": "application/grpc" }, { waitForTrailers: true });
+    stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
+    stream.end(headers[":path"] === "/etcdserverpb.Maintenance/Status" ? message(STATUS) : answer);
+  });
+  const caller = await dialHttp2(`http://127.0.0.1:${await listen(server)}`, { timeoutMs: 20_000 });
+  onTestFinished(() => caller.close());
+  return openEtcdChannel(caller, { clock: new NodeClock(), timeoutMs: 20_000, credentials });
+}
+
+const key = encodeUtf8("k");
+const UNREADABLE = { code: "INTERNAL", message: expect.stringContaining("cannot be read") };
+
+describe.each([
+  ["torn", message(TORN)],
+  ["compressed", message(STATUS, 1)],
+])("an answer that is %s", (_, answer) => {
+  test("ends the call by name, and says whether the write was done", async () => {
+    const channel = await channelTo(answer);
+    const read = channel.call({ kind: "range", key }, { timeoutMs: 20_000 });
+    await expect(read).rejects.toMatchObject({ ...UNREADABLE, outcome: "rejected" });
+    const write = channel.call({ kind: "put", key, value: key }, { timeoutMs: 20_000 });
+    await expect(write).rejects.toMatchObject({ ...UNREADABLE, outcome: "applied" });
+  });
+
+  test("ends the watch by name", async () => {
+    const channel = await channelTo(answer);
+    const ended = new Promise((resolve) => {
+      channel.watch({ receive() {}, ended: resolve }).request({ kind: "create", key });
+    });
+    expect(await ended).toMatchObject(UNREADABLE);
+  });
+
+  test("ends the login by name", async () => {
+    await expect(channelTo(answer, { name: "a", password: "b" })).rejects.toMatchObject(UNREADABLE);
+  });
+});
+
+test("a page that is much larger than the caller wants is refused before it has come, unless it has only one key", async () => {
+  const channel = await channelTo(Uint8Array.of(0, 1, 16, 0, 0));
+  const ask = (limit: number) =>
+    channel.call({ kind: "range", key, rangeEnd: Uint8Array.of(0), limit, pageBytes: 1 << 20 }, { timeoutMs: 20_000 });
+  await expect(ask(2)).rejects.toMatchObject({ code: "RESPONSE_TOO_LARGE", outcome: "rejected" });
+  await expect(ask(1)).rejects.toMatchObject({ code: "CONNECTION_LOST" });
+});
+
+/** A connection over which an etcd answers only who it is and who leads, as long as it answers at all. */
+class Quiet implements HttpCaller {
+  readonly remote = "etcd";
+  readonly world = new SimulatedWorld({ seed: 1 });
+  onClose: HttpCaller["onClose"] = () => {};
+  status: readonly number[] | undefined = STATUS;
+  /** How long it checks a password. */
+  loginMs = 0;
+  isDead = false;
+  refusesTokens = false;
+
+  open(credentials?: Credentials): Promise<ClientChannel> {
+    return this.world.settle(openEtcdChannel(this, { clock: this.world.clock, timeoutMs: 5_000, credentials }));
+  }
+
+  request(path: string): HttpCall {
+    const call: HttpCall = {
+      onData() {},
+      onEnd() {},
+      onAbort() {},
+      write() {},
+      cancel() {},
+      pause() {},
+      resume() {},
+      end: () => {
+        const { status } = this;
+        if (this.refusesTokens && path === "/etcdserverpb.KV/Put") {
+          call.onEnd(200, { "grpc-status": "16", "grpc-message": "etcdserver: invalid auth token" });
+          return;
+        }
+        if (path === "/etcdserverpb.Auth/Authenticate") {
+          this.world.clock.after(this.loginMs, () => {
+            if (this.isDead) return;
+            call.onData(message(TOKEN));
+            call.onEnd(200, { "grpc-status": "0" });
+          });
+          return;
+        }
+        if (status === undefined || path !== "/etcdserverpb.Maintenance/Status") return;
+        this.world.clock.defer(() => {
+          call.onData(message(status));
+          call.onEnd(200, { "grpc-status": "0" });
+        });
+      },
+    };
+    return call;
+  }
+
+  ping(): Promise<void> {
+    return this.isDead ? new Promise(() => {}) : Promise.resolve();
+  }
+
+  close(): void {}
+}
+
+test("a closed client does not wait for a token, and leaves no timer", async () => {
+  const etcd = new Quiet();
+  const { clock } = etcd.world;
+  const closing = new AbortController();
+  const credentials = (): Promise<string> => {
+    closing.abort();
+    return new Promise(() => {});
+  };
+  const opening = openEtcdChannel(etcd, { clock, timeoutMs: 5_000, signal: closing.signal, credentials });
+  await expect(etcd.world.settle(opening)).rejects.toMatchObject({ code: "UNAVAILABLE" });
+  expect(clock.now()).toBeLessThan(20);
+  expect(clock.nextTime()).toBeUndefined();
+});
+
+test("a closed client leaves no timer that keeps its program alive, also if it was closed during a login", async () => {
+  const etcd = new Quiet();
+  const { clock } = etcd.world;
+  const credentials = { name: "ann", password: "ann" };
+  (await etcd.open(credentials)).close();
+  expect(clock.nextTime()).toBeUndefined();
+  const closing = new AbortController();
+  etcd.loginMs = 100;
+  const opening = openEtcdChannel(etcd, { clock, timeoutMs: 5_000, signal: closing.signal, credentials });
+  const ended = expect(opening).rejects.toMatchObject({ code: "CANCELLED" });
+  closing.abort();
+  await ended;
+  await etcd.world.runFor(100);
+  expect(clock.nextTime()).toBeUndefined();
+});
+
+test("a login may take longer than the dial timeout while etcd answers pings", async () => {
+  const etcd = new Quiet();
+  etcd.loginMs = 20_000;
+  const user = { name: "ann", password: "ann" };
+  (await etcd.open(user)).close();
+  etcd.isDead = true;
+  const begunAt = etcd.world.clock.now();
+  await expect(etcd.open(user)).rejects.toMatchObject({ code: "CONNECTION_LOST" });
+  expect(etcd.world.clock.now() - begunAt).toBeLessThan(5_000);
+});
+
+test("a call whose caller gives up does not wait for a new login", async () => {
+  const etcd = new Quiet();
+  const channel = await etcd.open({ name: "ann", password: "ann" });
+  etcd.refusesTokens = true;
+  etcd.loginMs = 20_000;
+  const abort = new AbortController();
+  const put = channel.call({ kind: "put", key, value: key }, { timeoutMs: 10_000, signal: abort.signal });
+  const ended = expect(put).rejects.toMatchObject({ code: "CANCELLED", outcome: "rejected", cause: "enough" });
+  await etcd.world.runFor(1_000);
+  const begunAt = etcd.world.clock.now();
+  abort.abort("enough");
+  await etcd.world.settle(ended);
+  expect(etcd.world.clock.now()).toBe(begunAt);
+  channel.close();
+});
+
+test("a watch ends with its connection's last call, because nobody would notice any more that the member is gone", async () => {
+  const etcd = new Quiet();
+  const channel = await etcd.open();
+  const ended = new Promise((resolve) => {
+    channel.watch({ receive() {}, ended: resolve }).request({ kind: "create", key, startRevision: 2 });
+  });
+  await etcd.world.runFor(1_000);
+  etcd.onClose("the other side is going away");
+  expect(await etcd.world.settle(ended)).toMatchObject({ code: "CONNECTION_LOST" });
+});
+
+test("who leads is asked until the member knows, also where it did not answer for a while", async () => {
+  const etcd = new Quiet();
+  etcd.status = LEADERLESS;
+  const channel = await etcd.open();
+  expect(channel.leader).toEqual({ term: 1, member: undefined });
+  etcd.status = undefined;
+  await etcd.world.runFor(10_000);
+  etcd.status = STATUS;
+  await etcd.world.runFor(10_000);
+  expect(channel.leader).toEqual({ term: 1, member: 1n });
+  channel.close();
+});

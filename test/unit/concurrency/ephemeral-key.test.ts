@@ -1,0 +1,177 @@
+import { expect, test, vi } from "vitest";
+import { deferred } from "../../../src/base/deferred.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import { present } from "../../../src/concurrency/ephemeral-key.ts";
+import { failure, member, Stage } from "../../support/lock-member.ts";
+
+test("the key is there as long as its owner, with the newest value", async () => {
+  const { client } = await member();
+  const here = await present(client, "services/7", "a:1");
+  expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1");
+  await Promise.all(["a:2", "a:3"].map((value) => here.set(value)));
+  expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:3");
+  await here[Symbol.asyncDispose]();
+  expect((await client.get("services/7")).count).toBe(0);
+  expect((await client.lease.list()).leases).toEqual([]);
+  expect(here.signal.aborted).toBe(false);
+});
+
+test("a process that was stopped for longer than the TTL is missing meanwhile, and comes back by itself", async () => {
+  const stage = await Stage.open(451);
+  const one = await stage.client();
+  const two = await stage.client();
+  const here = await stage.settle(present(one.client, "services/7", "a:1", { ttl: 3 }));
+  const read = async () => (await stage.settle(two.client.get("services/7"))).kvs[0]?.text();
+  one.host.pause();
+  await stage.world.runFor(10_000);
+  expect(await read()).toBeUndefined();
+  one.host.resume();
+  await stage.world.runFor(2_000);
+  expect(await read()).toBe("a:1");
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+  await stage.world.runFor(10_000);
+  const changing = here.set("a:2");
+  for (const name of stage.cluster.names) stage.cluster.start(name);
+  await stage.settle(changing);
+  await stage.world.runFor(10_000);
+  expect(await read()).toBe("a:2");
+  await stage.settle(here[Symbol.asyncDispose]());
+});
+
+test("without a majority, the first registration ends soon after its timeout", async () => {
+  const stage = await Stage.open(773);
+  const { client } = await stage.client();
+  const put = client.put.bind(client);
+  vi.spyOn(client, "put").mockImplementation((...call) => {
+    for (const name of stage.cluster.names.slice(1)) if (stage.cluster.server(name)) stage.cluster.kill(name, "stays");
+    return put(...call);
+  });
+  const begun = stage.now;
+  expect(await stage.failure(present(client, "services/7", "a:1", { ttl: 60, timeoutMs: 3_000 }))).toMatchObject({
+    code: "DEADLINE_EXCEEDED",
+  });
+  expect(stage.now - begun).toBeLessThan(6_000);
+});
+
+test("a lease that somebody revokes is replaced", async () => {
+  const { client } = await member();
+  await using _ = await present(client, "services/7", "a:1", { ttl: 1 });
+  const before = (await client.get("services/7")).kvs[0]!;
+  await client.lease.revoke(before.lease);
+  const watch = client.watch("services/7", { startRevision: before.modRevision + 1, noDelete: true });
+  for await (const { events } of watch) {
+    expect(events[0]!.kv.lease).not.toBe(before.lease);
+    break;
+  }
+});
+
+test("a key that can't be registered is an error", async () => {
+  const { client } = await member();
+  expect(await failure(present(client, "", "a:1"))).toMatchObject({ code: "EMPTY_KEY" });
+  expect((await client.lease.list()).leases).toEqual([]);
+});
+
+test("a value that is refused leaves the key as it was", async () => {
+  const { client } = await member();
+  await using here = await present(client, "services/7", "a:1");
+  const before = (await client.get("services/7")).kvs[0]!;
+  expect(await failure(here.set(new Uint8Array(20 << 20)))).toMatchObject({ code: "REQUEST_TOO_LARGE" });
+  expect((await client.get("services/7")).kvs[0]).toMatchObject({
+    lease: before.lease,
+    modRevision: before.modRevision,
+  });
+  await here.set("a:2");
+  expect((await client.get("services/7")).kvs[0]).toMatchObject({ lease: before.lease, version: 2 });
+  expect(here.signal.aborted).toBe(false);
+});
+
+test("values that are refused at the same time do not come back when the key is registered again", async () => {
+  const { client } = await member();
+  await using here = await present(client, "services/7", "a:1", { ttl: 1 });
+  const refused = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
+  for (const error of await Promise.all(refused)) expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
+  const { lease } = (await client.get("services/7")).kvs[0]!;
+  await client.lease.revoke(lease);
+  await vi.waitFor(async () => expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1"), 20_000);
+  expect(here.signal.aborted).toBe(false);
+});
+
+test("a value that is set during an outage does not put the key on the lost lease", async () => {
+  const stage = await Stage.open(452);
+  const { client } = await stage.client();
+  const here = await stage.settle(present(client, "services/7", "a:1", { ttl: 3 }));
+  const read = async () => (await stage.settle(client.get("services/7"))).kvs[0];
+  const before = (await read())!.lease;
+  const isBack = deferred<void>();
+  const request = client.request.bind(client);
+  vi.spyOn(client, "request").mockImplementation(async (sent, options) => {
+    const put = sent.kind === "txn" ? sent.success[0] : undefined;
+    if (put?.kind === "put" && put.lease === before) await isBack.promise;
+    return request(sent, options);
+  });
+  const changing = here.set("a:2");
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+  await stage.world.runFor(4_000);
+  for (const name of stage.cluster.names) stage.cluster.start(name);
+  // A new leader gives each lease its full TTL again, so the lost lease still exists.
+  for (let lease: unknown = before; lease === before; ) {
+    await stage.world.runFor(50);
+    lease = (await read())?.lease;
+  }
+  isBack.resolve();
+  await stage.settle(changing);
+  await stage.world.runFor(20_000);
+  expect((await read())?.text()).toBe("a:2");
+  await stage.settle(here[Symbol.asyncDispose]());
+});
+
+test("a value that can't be registered any more is an error", async () => {
+  const { client } = await member();
+  await using here = await present(client, "services/7", "a:1", { ttl: 1 });
+  const refuse = () => {
+    throw new StoreError("PERMISSION_DENIED");
+  };
+  const refused = [
+    vi.spyOn(client, "put").mockImplementation(refuse),
+    vi.spyOn(client, "txn").mockImplementation(refuse),
+  ];
+  await client.lease.revoke((await client.get("services/7")).kvs[0]!.lease);
+  await vi.waitFor(() => expect(here.signal.aborted).toBe(true), 20_000);
+  for (const spy of refused) spy.mockRestore();
+  expect(await failure(here.set("a:2"))).toMatchObject({ code: "PERMISSION_DENIED" });
+});
+
+test("a process that comes back leaves the key to the process that has replaced it", async () => {
+  const stage = await Stage.open(461);
+  const [one, two] = [await stage.client(), await stage.client()];
+  const old = await stage.settle(present(one.client, "services/7", "old", { ttl: 3 }));
+  one.host.pause();
+  await stage.world.runFor(10_000);
+  const now = await stage.settle(present(two.client, "services/7", "new", { ttl: 3 }));
+  one.host.resume();
+  expect(await stage.world.until(() => old.signal.aborted, 10_000)).toBe(true);
+  expect(old.signal.reason).toMatchObject({ code: "SESSION_LOST" });
+  await stage.settle(old[Symbol.asyncDispose]());
+  expect((await stage.settle(two.client.get("services/7"))).kvs[0]?.text()).toBe("new");
+  expect(now.signal.aborted).toBe(false);
+  await stage.settle(now[Symbol.asyncDispose]());
+});
+
+test("a new value does not go to the process that has replaced this one", async () => {
+  const { client } = await member();
+  await using old = await present(client, "services/7", "old");
+  await using now = await present(client, "services/7", "new");
+  expect(await failure(old.set("older"))).toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
+  expect(old.signal.aborted).toBe(true);
+  expect((await client.get("services/7")).kvs[0]?.text()).toBe("new");
+  await now.set("newer");
+  expect((await client.get("services/7")).kvs[0]?.text()).toBe("newer");
+});
+
+test("a new value is registered, also if somebody has deleted the key", async () => {
+  const { client } = await member();
+  await using here = await present(client, "services/7", "a:1");
+  await client.delete("services/7");
+  await here.set("a:2");
+  expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:2");
+});

@@ -1,0 +1,350 @@
+import { describe, expect, test, vi } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { op } from "../../../src/client/txn.ts";
+import { type Held, lead, takeLock, withLock } from "../../../src/concurrency/lock.ts";
+import { Session } from "../../../src/concurrency/session.ts";
+import { failure, member, Stage } from "../../support/lock-member.ts";
+
+describe("withLock", () => {
+  test("one works at a time, each gets its own result, and nothing is left", async () => {
+    const { client } = await member();
+    let working = 0;
+    const tokens: number[] = [];
+    const results = await Promise.all(
+      Array.from({ length: 10 }, (_, i) =>
+        withLock(client, "jobs", async ({ token, isOwner }) => {
+          expect(++working).toBe(1);
+          tokens.push(token);
+          const { succeeded } = await client
+            .txn()
+            .if(isOwner())
+            .then(op.put("last", `${i}`))
+            .commit();
+          expect(succeeded).toBe(true);
+          working -= 1;
+          return i;
+        }),
+      ),
+    );
+    expect(results).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    expect(tokens).toEqual(tokens.toSorted((a, b) => a - b));
+    expect((await client.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["last"]);
+    expect((await client.lease.list()).leases).toEqual([]);
+  });
+
+  test("a name in a buffer that the caller reuses still names one lock, and one election", async () => {
+    const { client } = await member();
+    const queues = async (): Promise<string[]> =>
+      (await client.get("", { prefix: true })).kvs.map((kv) => `${kv.keyText().split("/")[0]}=${kv.text()}`);
+    const [name, value] = [Buffer.from("jobs"), Buffer.from("me")];
+    const locked = withLock(client, name, queues);
+    name.write("mine");
+    expect(await locked).toEqual([expect.stringMatching(/^jobs=/)]);
+    const leading = lead(client, name, queues, { value });
+    name.write("jobs");
+    value.write("it");
+    expect(await leading).toEqual(["mine=me"]);
+  });
+
+  test("a function that fails gives the lock back, and its error is its own", async () => {
+    const { client } = await member();
+    const oops = new Error("oops");
+    await expect(
+      withLock(client, "jobs", () => {
+        throw oops;
+      }),
+    ).rejects.toBe(oops);
+    expect(await withLock(client, "jobs", () => "free")).toBe("free");
+  });
+
+  test("a lock that was lost before the function ended is an error with an unknown outcome", async () => {
+    const { client } = await member();
+    const lost = withLock(client, "jobs", async ({ isOwner }) => {
+      await client.lease.revoke((await client.lease.list()).leases[0]!);
+      expect((await client.txn().if(isOwner()).commit()).succeeded).toBe(false);
+    });
+    expect(await failure(lost)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
+  });
+
+  test("the wait ends as the options say", async () => {
+    const { client } = await member();
+    await using lock = await takeLock(client, "jobs");
+    expect(await failure(withLock(client, "jobs", () => {}, { timeoutMs: 50 }))).toMatchObject({
+      code: "DEADLINE_EXCEEDED",
+    });
+    const stop = new AbortController();
+    const waiting = failure(takeLock(client, "jobs", { signal: stop.signal }));
+    stop.abort();
+    expect(await waiting).toMatchObject({ code: "CANCELLED" });
+    expect(await lock.release()).toBe(true);
+    expect(await lock.release()).toBe(false);
+  });
+
+  test("without a majority, a wait and a release end soon after their timeouts", async () => {
+    const stage = await Stage.open(771);
+    const [one, two] = [await stage.client(), await stage.client()];
+    const lock = await stage.settle(takeLock(one.client, "jobs", { ttl: 60 }));
+    let begun = stage.now;
+    const waiting = failure(takeLock(two.client, "jobs", { ttl: 60, timeoutMs: 3_000 }));
+    await stage.world.runFor(1_000);
+    for (const name of stage.cluster.names.slice(1)) stage.cluster.kill(name, "stays");
+    expect(await stage.settle(waiting)).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+    // Beyond the timeout: 5 seconds for the key in the queue, and 2 for the lease.
+    expect(stage.now - begun).toBeLessThan(11_000);
+    begun = stage.now;
+    expect(await stage.failure(lock.release())).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
+    expect(stage.now - begun).toBeLessThan(8_000);
+  });
+
+  test("the signal aborts before another process has the lock, also if the answer to the release is lost", async () => {
+    const stage = await Stage.open(467);
+    const [one, two] = [await stage.client(), await stage.client()];
+    const { network } = stage.world;
+    const lock = await stage.settle(takeLock(one.client, "jobs"));
+    const next = takeLock(two.client, "jobs").then(() => lock.signal.aborted);
+    await stage.world.runFor(1_000);
+    for (const name of stage.cluster.names) network.cut(name, one.host.name);
+    const released = lock.release();
+    expect(await stage.settle(next)).toBe(true);
+    for (const name of stage.cluster.names) network.heal(name, one.host.name);
+    expect(await stage.settle(released)).toBe(true);
+  });
+
+  test("a lease that is revoked during the wait is replaced, and the wait goes on", async () => {
+    const { client } = await member();
+    const lock = await takeLock(client, "jobs");
+    const waiting = withLock(client, "jobs", () => "mine");
+    const own = (await client.lease.list()).leases[0]!;
+    const watch = client.watch("jobs/", { prefix: true, startRevision: 1, noDelete: true });
+    let contenders = 0;
+    for await (const { events } of watch) {
+      contenders += events.length;
+      const waits = events.find(({ kv }) => kv.lease !== own);
+      if (waits !== undefined && contenders === 2) await client.lease.revoke(waits.kv.lease);
+      if (contenders === 3) break;
+    }
+    await lock.release();
+    expect(await waiting).toBe("mine");
+  });
+});
+
+test.each([
+  ["lead", lead],
+  ["withLock", withLock],
+] as const)("%s returns the result of a job if only the answer to the release was lost", async (_, recipe) => {
+  const stage = await Stage.open(466);
+  const { client, host } = await stage.client();
+  const { network } = stage.world;
+  const request = client.request.bind(client);
+  // As with `timeoutMs: 1_000` in the options of the client.
+  vi.spyOn(client, "request").mockImplementation((sent, options) => request(sent, { timeoutMs: 1_000, ...options }));
+  let runs = 0;
+  const work = () => {
+    for (const name of stage.cluster.names) network.cut(name, host.name);
+    return ++runs;
+  };
+  const done = recipe(client, "job", work, { ttl: 60 });
+  await stage.world.until(() => runs === 1, 10_000);
+  await stage.world.runFor(1_500);
+  for (const name of stage.cluster.names) network.heal(name, host.name);
+  expect(await stage.settle(done)).toBe(1);
+  expect(runs).toBe(1);
+});
+
+describe("lead", () => {
+  test("a leader that is cut off hears of it, another one leads, and the first one stands again", async () => {
+    const stage = await Stage.open(441);
+    const one = await stage.client();
+    const two = await stage.client();
+    const led: string[] = [];
+    const stop = new AbortController();
+    const work =
+      (name: string) =>
+      ({ signal }: { signal: AbortSignal }) => {
+        led.push(name);
+        return new Promise<string>((resolve) => signal.addEventListener("abort", () => resolve(name)));
+      };
+    const first = lead(one.client, "scheduler", work("one"), { ttl: 3, signal: stop.signal });
+    await stage.world.until(() => led.length === 1, 10_000);
+    const second = lead(two.client, "scheduler", work("two"), { ttl: 3, value: "two", signal: stop.signal });
+    await stage.world.runFor(5_000);
+    expect(led).toEqual(["one"]);
+
+    one.host.pause();
+    await stage.world.until(() => led.length === 2, 10_000);
+    one.host.resume();
+    await stage.world.runFor(5_000);
+    expect(led).toEqual(["one", "two"]);
+
+    two.host.pause();
+    await stage.world.until(() => led.length === 3, 10_000);
+    expect(led).toEqual(["one", "two", "one"]);
+    two.host.resume();
+    await stage.world.runFor(1_000);
+    const cancelled = failure(second);
+    stop.abort();
+    // The leader ends its work; the one that waits is cancelled.
+    expect(await stage.settle(first)).toBe("one");
+    expect(await stage.settle(cancelled)).toMatchObject({ code: "CANCELLED" });
+  });
+
+  test("a leader works again after the whole cluster was away, also if its calls failed meanwhile", async () => {
+    const stage = await Stage.open(461);
+    const { client } = await stage.client();
+    let runs = 0;
+    const work = async () => {
+      runs += 1;
+      for (let i = 0; i < 10; i++) {
+        await client.put("work", String(i));
+        await new Promise<void>((resolve) => client.host.clock.after(1_000, resolve));
+      }
+      return "done";
+    };
+    const leading = lead(client, "job", work, { ttl: 60 });
+    await stage.world.until(() => runs === 1, 10_000);
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    await stage.world.runFor(8_000);
+    for (const name of stage.cluster.names) stage.cluster.start(name);
+    expect(await stage.settle(leading)).toBe("done");
+    expect(runs).toBe(2);
+  });
+
+  test("a leader that has done its work does not do it again because nobody answers its release", async () => {
+    const stage = await Stage.open(462);
+    const { client } = await stage.client();
+    let runs = 0;
+    const leading = lead(
+      client,
+      "job",
+      () => {
+        for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+        return ++runs;
+      },
+      { ttl: 60 },
+    );
+    await stage.world.until(() => runs === 1, 10_000);
+    await stage.world.runFor(10_000);
+    for (const name of stage.cluster.names) stage.cluster.start(name);
+    expect(await stage.settle(leading)).toBe(1);
+    expect(runs).toBe(1);
+  });
+
+  test("a leader that has done its work does not do it again because its lease ends before anybody answers", async () => {
+    const stage = await Stage.open(463);
+    const { client, host } = await stage.client();
+    const { network } = stage.world;
+    let runs = 0;
+    const work = () => {
+      for (const name of stage.cluster.names) {
+        network.cut(host.name, name);
+        network.cut(name, host.name);
+      }
+      return ++runs;
+    };
+    const leading = lead(client, "job", work, { ttl: 2 });
+    await stage.world.until(() => runs === 1, 10_000);
+    await stage.world.runFor(4_000);
+    for (const name of stage.cluster.names) {
+      network.heal(host.name, name);
+      network.heal(name, host.name);
+    }
+    expect(await stage.settle(leading)).toBe(1);
+    expect(runs).toBe(1);
+  });
+
+  test("a leader that is told to stop returns its result, also if nobody answers its release", async () => {
+    const stage = await Stage.open(464);
+    const { client } = await stage.client();
+    const stop = new AbortController();
+    const work = () => {
+      for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+      stop.abort();
+      return "done";
+    };
+    expect(await stage.settle(lead(client, "job", work, { ttl: 60, signal: stop.signal }))).toBe("done");
+  });
+
+  test("a job that gives up the leadership itself is done once it ends", async () => {
+    const { client } = await member();
+    let runs = 0;
+    const work = async (leadership: Held) => {
+      if (++runs > 1) throw new Error("again");
+      return leadership.release();
+    };
+    expect(await lead(client, "job", work)).toBe(true);
+    expect(await withLock(client, "job", (lock) => lock.release())).toBe(true);
+  });
+
+  test("a job that gives up the leadership itself, and then fails because its signal aborts, does not run again", async () => {
+    const { client } = await member();
+    let runs = 0;
+    const work = async (leadership: Held) => {
+      if (++runs > 1) return;
+      const { signal } = leadership;
+      const stopped = new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
+      await Promise.all([stopped, leadership.release()]);
+    };
+    expect(await failure(lead(client, "job", work))).toMatchObject({ code: "CANCELLED" });
+    expect(runs).toBe(1);
+  });
+
+  test("a leader that stops because its session is lost works again, also if its lease is still there", async () => {
+    const stage = await Stage.open(468);
+    const { client } = await stage.client();
+    const stop = new AbortController();
+    let runs = 0;
+    const work = ({ signal }: Held) => {
+      runs += 1;
+      return new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve()));
+    };
+    const leading = lead(client, "job", work, { ttl: 3, signal: stop.signal });
+    await stage.world.until(() => runs === 1, 10_000);
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    await stage.world.runFor(4_000);
+    // The new leader of the cluster gives all leases their full time again.
+    for (const name of stage.cluster.names) stage.cluster.start(name);
+    await stage.world.runFor(20_000);
+    expect(runs).toBe(2);
+    stop.abort();
+    await stage.settle(leading);
+  });
+
+  test("a job that fails because another session of its own is lost does not keep the cluster busy", async () => {
+    const stage = await Stage.open(470);
+    const { client } = await stage.client();
+    const other = await stage.settle(Session.open(client));
+    await stage.settle(other.close());
+    const stop = new AbortController();
+    let runs = 0;
+    const work = () => {
+      runs += 1;
+      other.assertHeld();
+    };
+    const leading = failure(lead(client, "job", work, { signal: stop.signal }));
+    await stage.world.runFor(10_000);
+    stop.abort();
+    await stage.settle(leading);
+    expect(runs).toBeLessThan(100);
+  });
+
+  test.each(["LOCK_RELEASED", "ELECTION_NOT_LEADER"] as const)(
+    "%s from another lock of the job ends it",
+    async (code) => {
+      const { client } = await member();
+      let runs = 0;
+      const work = () => {
+        if (++runs > 1) return;
+        throw new StoreError(code);
+      };
+      expect(await failure(lead(client, "job", work))).toMatchObject({ code });
+    },
+  );
+
+  test("a leader that fails gives the leadership to the next one", async () => {
+    const { client } = await member();
+    const oops = new Error("oops");
+    await expect(lead(client, "scheduler", () => Promise.reject(oops))).rejects.toBe(oops);
+    expect(await lead(client, "scheduler", () => "done")).toBe("done");
+    expect((await client.lease.list()).leases).toEqual([]);
+  });
+});

@@ -1,0 +1,300 @@
+/** The table of findings, with planted figures; and the alerts for Prometheus, which must say the same. */
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { memberId } from "../../../src/base/ids.ts";
+import { agreeingQuorum, FINDINGS, type FindingId, findings } from "../../../src/health/checks.ts";
+import { type Figures, type MemberVitals, type Sample, trendsOf, withNames } from "../../../src/health/stats.ts";
+
+const DAY_MS = 86_400_000;
+const NOW = 1_700_000_000_000;
+
+const SAMPLE: Sample = {
+  ...{ time: NOW, hasLeader: 1, isLeader: 0, leaderChanges: 1, revision: 90_000, ranges: 5, keys: 10, leases: 1 },
+  ...{ watchers: 1, dbSizeBytes: 2e6, dbSizeInUseBytes: 1e6, keyBytes: 1e6, walSizeBytes: 1e6, proposalsPending: 0 },
+  ...{ writeP99Us: 4_000, fsyncP99Us: 2_000, loopDelayP99Us: 3_000, cpuMs: 500, memoryBytes: 1e8, openFiles: 40 },
+  ...{ leasesRenewed: 1_000, leaseRenewalsFailed: 0, peersConnected: 2, slowDisk: 0 },
+};
+const HEALTHY: Figures = {
+  ...SAMPLE,
+  ...{ leaderChangesInHour: 1, revisionMinuteAgo: 89_000, slowWritesUs: 4_000, slowFsyncsUs: 2_000, slowLoopUs: 3_000 },
+  ...{ renewedLately: 1_000, renewalsFailedLately: 1, term: 2, lastIndex: 50, appliedIndex: 50, compactRevision: 1 },
+  ...{ stateHash: 7, markedIndex: 0, markedHash: 0, silentPeers: 0, applyLagMs: 5_000 },
+  ...{ quotaBytes: 2e9, keyQuotaBytes: 1e9, isLeaderless: 0, isFull: 0, filesMax: 1_024, diskFreeBytes: 5e9 },
+  ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS },
+  ...{ clientCertificateEndsAt: NOW + 300 * DAY_MS, peerCertificateEndsAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
+};
+
+function member(i: number, more: Partial<MemberVitals> = {}): MemberVitals {
+  const name = `n${i}`;
+  return {
+    member: {
+      ...{ id: memberId(BigInt(i)), name, isLearner: false },
+      ...{ peerUrls: [`wss://${name}:7401`], clientUrls: [`wss://${name}:7400`] },
+    },
+    ...{ version: "1.2.0", leader: memberId(1n), clockAheadMs: 3, samples: [] },
+    now: { ...HEALTHY, isLeader: i === 1 ? 1 : 0 },
+    peers: [1, 2, 3].filter((id) => id !== i).map((id) => ({ id: memberId(BigInt(id)), isConnected: true, index: 50 })),
+    ...more,
+  };
+}
+
+const silent = { now: undefined, error: "no connection", version: "", peers: [] };
+const with3 = (now: Partial<Figures>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
+const all = (now: Partial<Figures>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
+
+/** For each member: whether it has the state hash of a quorum. */
+function verdicts(members: readonly MemberVitals[]): (boolean | undefined)[] {
+  const voters = members.filter(({ member }) => !member.isLearner).map(({ member }) => member.id);
+  return members.map(({ member }) => agreeingQuorum(member.id, members, voters)?.isSame);
+}
+
+/** Each trouble: the members that have it, the sentence and the command. */
+const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], text: string, command: string]>> = {
+  ClusterDown: [[], "no member of the cluster answers", "systemctl start quorate"],
+  NoLeader: [all({ isLeaderless: 1 }), "the cluster has no leader: nobody can write", "systemctl start quorate"],
+  Differs: [
+    with3({ stateHash: 8 }),
+    "n3 has another state hash than the other members, so its data may differ",
+    "quorate member replace n3",
+  ],
+  ApplyStalled: [
+    with3({ applyLagMs: 5_001 }),
+    "a committed write has waited more than 5 s to be applied at n3, so other requests wait too",
+    "quorate top",
+  ],
+  Space: [with3({ dbSizeInUseBytes: 1.7e9 }), "n3 has used more than 80 % of its quota", "quorate compaction 90000"],
+  KeyMemory: [
+    with3({ keyBytes: 9e8 }),
+    "the names and revisions of keys take more than 80 % of the memory that they may take at n3",
+    "quorate compaction 90000",
+  ],
+  DiskFull: [
+    with3({ diskFreeBytes: 9e8 }),
+    "less than 1 GB is left on the disk of n3",
+    "journalctl --vacuum-size=100M",
+  ],
+  MemberDown: [[member(1), member(2), member(3, silent)], "n3 does not answer", "systemctl start quorate"],
+  Unstarted: [
+    [member(1), member(2), member(3, { ...silent, member: { ...member(3).member, name: "" } })],
+    "wss://n3:7401 was added and has never run",
+    "quorate member remove 3",
+  ],
+  LeaderChanges: [
+    with3({ leaderChangesInHour: 2 }),
+    "the cluster changed its leader more than once in an hour",
+    "quorate top",
+  ],
+  SlowDisk: [
+    with3({ slowFsyncsUs: 120_000 }),
+    "log writes take more than 100 ms at n3",
+    "ionice -c 1 -p $(systemctl show -P MainPID quorate)",
+  ],
+  SlowWrites: [with3({ slowWritesUs: 120_000 }), "one write in a hundred takes more than 100 ms at n3", "quorate top"],
+  BusyLoop: [
+    with3({ slowLoopUs: 120_000 }),
+    "the event loop of n3 is late by more than 100 ms",
+    "renice -n -10 -p $(systemctl show -P MainPID quorate)",
+  ],
+  MemberBehind: [with3({ revision: 80_000 }), "n3 is more than 5,000 revisions behind", "systemctl restart quorate"],
+  LeaseRenewalsFail: [
+    all({ renewalsFailedLately: 2 }),
+    "more than one lease renewal in a thousand fails in the cluster",
+    "quorate top",
+  ],
+  Descriptors: [
+    with3({ openFiles: 900 }),
+    "n3 has few files and sockets left",
+    "printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && systemctl restart quorate",
+  ],
+  CertificateEnds: [
+    with3({ clientCertificateEndsAt: NOW + 13 * DAY_MS }),
+    "the certificate that n3 shows to clients ends within 14 days",
+    "quorate certs init certs --hosts n1,n2,n3",
+  ],
+  NoBackup: [
+    with3({ lastBackupAt: NOW - 1.1 * DAY_MS }),
+    "nobody has saved a backup of the cluster for a day",
+    "quorate snapshot save backup.snap",
+  ],
+  Clock: [
+    [member(1), member(2), member(3, { clockAheadMs: -1_500 })],
+    "the clocks of the cluster differ by more than a second",
+    "timedatectl set-ntp true",
+  ],
+  OneAddress: [
+    [member(1), member(2), member(3, { member: { ...member(3).member, clientUrls: ["wss://n1:7400"] } })],
+    "n3 has the same address for clients as n1",
+    "quorate server --name n3 --advertise-client-url https://$(hostname -f):7400",
+  ],
+  Apart: [
+    [
+      member(1),
+      member(2, {
+        peers: [
+          { id: memberId(1n), isConnected: true, index: 0 },
+          { id: memberId(3n), isConnected: false, index: 0 },
+        ],
+      }),
+      member(3),
+    ],
+    "n2 has no connection to n3",
+    "nc -vz n3 7401",
+  ],
+  Silence: [
+    with3({ silentPeers: 1 }),
+    "n3 often hears nothing more from another member soon after they have connected",
+    "ip link set dev eth0 mtu 1280",
+  ],
+  TwoVoters: [
+    [member(1), member(2)],
+    "the cluster has two members with a vote: if one fails, nobody can write",
+    "quorate member add n3 --peer-urls https://n3.example.org:7401",
+  ],
+  Releases: [
+    [member(1, { version: "1.10.0" }), member(2, { version: "1.10.0" }), member(3)],
+    "n3 runs release 1.2.0, and others run 1.10.0",
+    "npm install -g quorate@1.10.0 && systemctl restart quorate",
+  ],
+};
+
+test("nothing is found on a healthy cluster, nor on a single member without limits", () => {
+  expect(findings([member(1), member(2), member(3)])).toEqual([]);
+  const none = { quotaBytes: 0, keyQuotaBytes: 0, filesMax: 0, diskBytes: 0, diskFreeBytes: 0 };
+  const alone = { ...HEALTHY, ...none, clientCertificateEndsAt: 0, peerCertificateEndsAt: 0 };
+  expect(findings([member(1, { now: alone, peers: [] })])).toEqual([]);
+});
+
+test.each(Object.entries(PLANTED))("%s is found, alone, with a command", (id, [members, text, command]) => {
+  expect(findings(members)).toMatchObject([{ id, text, command }]);
+  expect(findings(members)).toHaveLength(1);
+});
+
+test("a release candidate is older than its release", () => {
+  const versions = ["1.0.0-rc.1", "1.0.0", "1.0.0"];
+  const text = "n1 runs release 1.0.0-rc.1, and others run 1.0.0";
+  expect(findings(versions.map((version, i) => member(i + 1, { version })))).toMatchObject([{ text }]);
+});
+
+test("of two builds of a release, the one that was started last is the newer one", () => {
+  const started = (i: number, version: string, startedAt: number): MemberVitals =>
+    member(i, { version, now: { ...HEALTHY, startedAt } });
+  const found = findings([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
+  expect(found.map(({ member: name }) => name)).toEqual(["n1", "n3"]);
+  expect(found[0]).toMatchObject({
+    text: "n1 runs release 1.2.0+b, and others run 1.2.0+a",
+    command: "npm install -g quorate@1.2.0 && systemctl restart quorate",
+  });
+});
+
+test("on a cluster on one machine, which systemd does not run, no command needs systemd", () => {
+  const local = (one: MemberVitals, i: number): MemberVitals => ({
+    ...one,
+    member: { ...one.member, clientUrls: [`ws://127.0.0.1:${7400 + 2 * i}`], peerUrls: [`ws://[::1]:${7401 + 2 * i}`] },
+  });
+  const found = Object.values(PLANTED).flatMap(([members]) => findings(members.map(local), ["127.0.0.1"]));
+  const commands = found.map(({ command }) => command);
+  expect(commands.filter((command) => /systemctl/.test(command))).toEqual([]);
+  expect(commands).toContain("quorate status");
+  expect(commands).toContain("npm install -g quorate@1.10.0");
+  expect(commands).toContain("quorate cluster");
+});
+
+test("members that are never at the same entry compare their data at an older one", () => {
+  const busy = (i: number, markedHash: number) =>
+    member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, markedIndex: 8_192, markedHash } });
+  expect(findings([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
+  const members = [busy(1, 5), busy(2, 5), busy(3, 6)];
+  expect(findings(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["Differs n3"]);
+  expect(verdicts(members)).toEqual([true, true, false]);
+});
+
+test("a missing hash is no evidence of a mismatch", () => {
+  const without = (i: number, name: string, now: Partial<Figures> = {}): MemberVitals => {
+    const kept = Object.entries({ ...HEALTHY, ...now }).filter(([each]) => each !== name);
+    return member(i, {
+      now: withNames(
+        kept.map(([each]) => each),
+        kept.map(([, value]) => value),
+      ),
+    });
+  };
+  const marked = { appliedIndex: 9_000, markedIndex: 8_192, markedHash: 5 };
+  for (const members of [
+    [without(1, "stateHash"), without(2, "stateHash"), member(3)],
+    [without(1, "appliedIndex"), without(2, "appliedIndex"), without(3, "appliedIndex", { stateHash: 8 })],
+    [without(1, "", marked), without(2, "", marked), without(3, "markedHash", { markedIndex: 8_192 })],
+  ]) {
+    expect(findings(members)).toEqual([]);
+    expect(verdicts(members)).not.toContain(false);
+  }
+});
+
+test("a learner's hash does not count against a voter, but a quorum's counts against a learner", () => {
+  const learner = (now: Partial<Figures>): MemberVitals =>
+    member(4, { member: { ...member(4).member, isLearner: true }, now: { ...HEALTHY, ...now } });
+  const [, , odd] = with3({ stateHash: 8 });
+  expect(verdicts([member(1), odd!, learner({})])).toEqual([undefined, undefined, undefined]);
+  expect(verdicts([member(1), member(2), member(3), learner({ stateHash: 8 })])).toEqual([true, true, true, false]);
+  const differs = findings([member(1), odd!, learner({ stateHash: 8 })]).filter(({ id }) => id === "Differs");
+  expect(differs.map(({ member }) => member)).not.toContain("n1");
+});
+
+test("a member that writes fast is not behind because it answered earlier", () => {
+  expect(findings(with3({ revision: 90_000 - 6_000 + 5_000 }))).toEqual([]);
+  const [first, second] = [member(1), member(2)];
+  const fast = { ...HEALTHY, revision: 200_000, revisionMinuteAgo: 100_000 };
+  const moments = { ...fast, revision: 190_000 };
+  expect(findings([{ ...first, now: fast }, { ...second, now: moments }, member(3, { now: fast })])).toEqual([]);
+});
+
+test("the disk is not blamed for an event loop that is late", () => {
+  const found = findings(with3({ slowLoopUs: 120_000, slowFsyncsUs: 230_000 }));
+  expect(found.map(({ id }) => id)).toEqual(["BusyLoop"]);
+});
+
+test("one slow write is no trend, and neither is a minute's", () => {
+  const samples = (count: number, more: Partial<Sample>): Sample[] =>
+    Array.from({ length: count }, () => ({ ...SAMPLE, ...more }));
+  const slow = { fsyncP99Us: 300_000 };
+  expect(trendsOf(undefined, samples(5, slow)).slowFsyncsUs).toBe(0);
+  expect(trendsOf(undefined, [...samples(6, {}), ...samples(5, slow)]).slowFsyncsUs).toBe(2_000);
+  expect(trendsOf(undefined, [...samples(6, {}), ...samples(9, slow)]).slowFsyncsUs).toBe(300_000);
+  const failing = (...counts: number[]) =>
+    trendsOf(
+      undefined,
+      counts.map((leaseRenewalsFailed) => ({ ...SAMPLE, leaseRenewalsFailed })),
+    ).renewalsFailedLately;
+  expect([failing(0, 0, 3, 3, 3), failing(0, 3, 3, 3, 3), failing(0, 1, 1, 3, 3)]).toEqual([0, 0, 3]);
+  expect(trendsOf({ ...SAMPLE, leaderChanges: 0 }, samples(1, { leaderChanges: 3 })).leaderChangesInHour).toBe(3);
+});
+
+test("if most members do not answer, nobody can write, although the last leader still leads", () => {
+  const found = findings([member(1), member(2, silent), member(3, silent)]);
+  expect(found.map(({ id }) => id)).toEqual(["NoLeader", "MemberDown", "MemberDown"]);
+  const learner = { ...member(4), member: { ...member(4).member, isLearner: true } };
+  expect(findings([member(1), member(2), member(3, silent), learner]).map(({ id }) => id)).toEqual(["MemberDown"]);
+});
+
+test("each finding that Prometheus can see has its alert, with the same limit, sentence and advice", () => {
+  const rules = readFileSync("deploy/prometheus/alerts.yml", "utf8").split("- alert: Quorate").slice(1);
+  const alerts = rules.map((rule) => {
+    const field = (name: string): string => new RegExp(`^ *${name}: (.*)$`, "m").exec(rule)?.[1] ?? "";
+    const places = { instance: "member", job: "cluster", shown_to: "shown_to" };
+    const text = field("summary")
+      .replace(/^"|"$/g, "")
+      .replace(/\{\{ \$labels\.(\w+) \}\}/g, (_, label) => `{${places[label as keyof typeof places]}}`);
+    const severity = /severity: (\w+)/.exec(rule)?.[1];
+    return [/^\w+/.exec(rule)![0], { severity, text, action: field("action") }] as const;
+  });
+  const rows = (Object.entries(FINDINGS) as [FindingId, (typeof FINDINGS)[FindingId]][]).filter(
+    ([, { isUnseen }]) => isUnseen !== true,
+  );
+  expect(Object.fromEntries(alerts)).toEqual(
+    Object.fromEntries(rows.map(([id, { severity, text, action }]) => [id, { severity, text, action }])),
+  );
+  for (const [id, { limit }] of rows) {
+    const rule = rules.find((one) => one.startsWith(`${id}\n`))!;
+    const expr = rule.slice(rule.indexOf("expr:"), rule.indexOf("labels:"));
+    expect(expr.match(/[\d.]+(e\d+)?/g)!.map(Number), id).toContain(limit);
+  }
+});

@@ -1,0 +1,62 @@
+/** Troubles planted in a simulated cluster that no alert can see, or that only a process has, and none at all. The others are in test/e2e/deploy/alerts.test.ts. */
+import { expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { Cluster } from "../../support/scrapes.ts";
+
+test("each trouble is found, and the log of the leader says when it begins and when it ends", async () => {
+  const cluster = new Cluster();
+  const { world } = cluster;
+  const lines: string[] = [];
+  const note = (fields: object, message: string): void => void ("finding" in fields && lines.push(message));
+  await cluster.open({
+    server: { advertiseClientUrl: "ws://all:7400" },
+    process: { openFiles: 900, filesMax: 1_000, loopDelayP99Us: 200_000 },
+    log: { ...silent, info: note, warn: note },
+  });
+  const { leader } = cluster;
+  const [one, other] = [...cluster.servers.keys()].filter((name) => name !== leader) as [string, string];
+  const link = [
+    [one, other],
+    [other, one],
+  ] as const;
+  for (const [from, to] of link) world.network.cut(from, to);
+  cluster.ask({ kind: "memberAdd", peerUrls: ["ws://n4:7401"], isLearner: true });
+  await world.runFor(130_000);
+  const found = await world.settle(cluster.findings(leader));
+  expect([...new Set(found.map(({ id }) => id))].sort()).toEqual([
+    ...["Apart", "BusyLoop", "Descriptors", "OneAddress", "Unstarted"],
+  ]);
+  const apart = found.find(({ id }) => id === "Apart")!;
+  expect([one, other]).toContain(apart.member);
+  for (const { text } of found) expect(lines.filter((line) => line === text)).toHaveLength(1);
+
+  for (const [from, to] of link) world.network.heal(from, to);
+  await world.runFor(130_000);
+  expect(lines.filter((line) => line.startsWith("no longer"))).toEqual([`no longer: ${apart.text}`]);
+  for (const name of [...cluster.servers.keys()]) cluster.kill(name);
+});
+
+test("a healthy cluster under load raises nothing for ten minutes", async () => {
+  const cluster = new Cluster();
+  const { world } = cluster;
+  await cluster.open({});
+  const found = new Set<string>();
+  const lease = leaseId(7n);
+  cluster.ask({ kind: "leaseGrant", id: lease, ttl: 10 });
+  for (let second = 0; second < 600; second++) {
+    for (let i = 0; i < 5; i++) cluster.put(`k${(5 * second + i) % 500}`, i === 0 ? 20_000 : 100);
+    if (second % 3 === 0) cluster.ask({ kind: "leaseKeepAlive", id: lease });
+    // Large changes at once: a folder that goes, and a compaction.
+    if (second % 60 === 30) cluster.ask({ kind: "deleteRange", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l") });
+    if (second % 120 === 90) cluster.ask({ kind: "compact", revision: 4 * second });
+    await world.runFor(1_000);
+    if (second % 10 !== 0) continue;
+    for (const name of cluster.servers.keys()) {
+      for (const { text } of await world.settle(cluster.findings(name))) found.add(text);
+    }
+  }
+  expect([...found]).toEqual([]);
+  for (const name of [...cluster.servers.keys()]) cluster.kill(name);
+});

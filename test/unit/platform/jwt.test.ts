@@ -1,0 +1,117 @@
+/** JSON Web Tokens: the examples of RFC 7515, each algorithm, and what must be refused. */
+import { createHmac, createPublicKey, generateKeyPairSync, type KeyObject, sign } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { jwtReader } from "../../../src/platform/node/jwt.ts";
+import { temporaryDir } from "../../support/directory.ts";
+
+const dir = temporaryDir(afterAll);
+
+function readerOf(content: string | Buffer): ReturnType<typeof jwtReader> {
+  const file = join(dir, "key");
+  writeFileSync(file, content);
+  return jwtReader(file);
+}
+
+const pemOf = (key: KeyObject): string => key.export({ type: "spki", format: "pem" }).toString();
+const encoded = (value: object): string => Buffer.from(JSON.stringify(value)).toString("base64url");
+const CLAIMS = { username: "ann", exp: 1 };
+
+/** Signs as a program would that has the private key. */
+function signed(header: object, by: (content: Buffer) => Buffer): string {
+  const content = `${encoded(header)}.${encoded(CLAIMS)}`;
+  return `${content}.${by(Buffer.from(content)).toString("base64url")}`;
+}
+
+const rsa = generateKeyPairSync("rsa", { modulusLength: 2_048 });
+const ec = generateKeyPairSync("ec", { namedCurve: "P-256" });
+const ed = generateKeyPairSync("ed25519");
+
+const PAYLOAD = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
+const EXAMPLES: readonly [name: string, key: string | Buffer, head: string, signature: string][] = [
+  [
+    "HS256",
+    Buffer.from("AyM1SysPpbyDfgZld3umj1qzKObwVMkoqQ-EstJQLr_T-1qS0gZH75aKtMN3Yj0iPS4hcgUuTwjAzZr1Z9CAow", "base64url"),
+    "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9",
+    "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk",
+  ],
+  [
+    "ES256",
+    pemOf(
+      createPublicKey({
+        format: "jwk",
+        key: {
+          kty: "EC",
+          crv: "P-256",
+          x: "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
+          y: "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0",
+        },
+      }),
+    ),
+    "eyJhbGciOiJFUzI1NiJ9",
+    "DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q",
+  ],
+];
+
+test.each(EXAMPLES)("the RFC's example for %s is read", (_, key, head, signature) => {
+  const read = readerOf(key);
+  expect(read(`${head}.${PAYLOAD}.${signature}`)).toMatchObject({ iss: "joe", exp: 1_300_819_380 });
+  expect(read(`${head}.${PAYLOAD.replace("eyJpc3", "eyJpc2")}.${signature}`)).toBeUndefined();
+});
+
+test.each([
+  ["RS512", rsa, (content: Buffer) => sign("sha512", content, rsa.privateKey)],
+  ["PS256", rsa, (content: Buffer) => sign("sha256", content, { key: rsa.privateKey, padding: 6, saltLength: -1 })],
+  ["EdDSA", ed, (content: Buffer) => sign(null, content, ed.privateKey)],
+] as const)("%s is read, also with the key of somebody else before it in the file", (alg, keys, by) => {
+  const read = readerOf(pemOf(ec.publicKey) + pemOf(keys.publicKey));
+  expect(read(signed({ alg }, by))).toEqual(CLAIMS);
+});
+
+test.each(["\n", "\r\n", ""])("a secret ends where its line does (%j)", (end) => {
+  const secret = "a secret of at least thirty-two bytes";
+  const by = (content: Buffer): Buffer => createHmac("sha256", secret).update(content).digest();
+  expect(readerOf(secret + end)(signed({ alg: "HS256" }, by))).toEqual(CLAIMS);
+});
+
+test("what the key has not signed in its own way is refused", () => {
+  const pem = pemOf(rsa.publicKey);
+  const read = readerOf(pem);
+  const byRsa = (content: Buffer): Buffer => sign("sha256", content, rsa.privateKey);
+  const good = signed({ alg: "RS256" }, byRsa);
+  expect(read(good)).toEqual(CLAIMS);
+  const bad = {
+    "no signature": signed({ alg: "none" }, () => Buffer.alloc(0)),
+    "the public key as a secret": signed({ alg: "HS256" }, (content) =>
+      createHmac("sha256", pem).update(content).digest(),
+    ),
+    "another algorithm than it says": signed({ alg: "RS512" }, byRsa),
+    "another key": signed({ alg: "ES256" }, (content) => sign("sha256", content, ec.privateKey)),
+    "an extension that must be known": signed({ alg: "RS256", crit: ["b64"] }, byRsa),
+    "one part more": `${good}.`,
+    "one part less": good.slice(0, good.lastIndexOf(".")),
+    "no token": "x",
+    nothing: "",
+    "no object": `${Buffer.from("null").toString("base64url")}.e30.`,
+  };
+  for (const [what, token] of Object.entries(bad)) expect(read(token), what).toBeUndefined();
+});
+
+test.each([
+  ["a private key", ed.privateKey.export({ type: "pkcs8", format: "pem" }).toString(), /only the public one/],
+  ["a short secret", "secret\n", /32 bytes/],
+  ["a key of another kind", pemOf(generateKeyPairSync("x25519").publicKey), /x25519/],
+  ["a broken key", "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----", /no key for JSON Web Tokens/],
+  // Whoever knows a public key could sign with it if it counted as a secret.
+  ["half a key", pemOf(rsa.publicKey).slice(0, 300), /PEM/],
+  ["an issuer's JSON Web Key Set", JSON.stringify({ keys: [rsa.publicKey.export({ format: "jwk" })] }, null, 2), /PEM/],
+  ["a key that is written as UTF-16 without a mark", Buffer.from(pemOf(rsa.publicKey), "utf16le"), /PEM/],
+  ["a public key as DER", rsa.publicKey.export({ type: "spki", format: "der" }), /PEM/],
+  ["a public key as PKCS #1", rsa.publicKey.export({ type: "pkcs1", format: "der" }), /PEM/],
+  ["a public key of SSH", `ssh-ed25519 ${"A".repeat(68)} ann@example`, /PEM/],
+])("%s is refused when the member starts", (_, content, message) => {
+  expect(() => readerOf(content)).toThrow(
+    expect.objectContaining({ code: "BAD_CONFIG", message: expect.stringMatching(message) }),
+  );
+});

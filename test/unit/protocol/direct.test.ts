@@ -1,0 +1,119 @@
+/** Messages written and read by hand are those of the tables (src/protocol/request-table.ts), and each request stays as it is. */
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
+import { encodeRequest } from "../../../src/protocol/codec.ts";
+import { writeAnswer, writeRequest } from "../../../src/protocol/fast-path.ts";
+import { Messages } from "../../../src/protocol/fields.ts";
+import type { KeyValue } from "../../../src/protocol/key-value.ts";
+import { MsgpackReader, pack } from "../../../src/protocol/msgpack.ts";
+import { REQUESTS, RESULTS } from "../../../src/protocol/request-table.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import type { PutResult, RangeResult, Result } from "../../../src/protocol/responses.ts";
+import { anyRequest } from "../../support/arbitraries.ts";
+import { testSeed } from "../../support/seed.ts";
+
+const seed = testSeed();
+
+const small = (keyBytes: number, valueBytes: number): KeyValue => ({
+  key: new Uint8Array(keyBytes),
+  createRevision: revision(1),
+  modRevision: revision(2),
+  version: 3,
+  value: new Uint8Array(valueBytes),
+  lease: NO_LEASE,
+});
+
+/** Lengths and counters on both sides of each boundary of their encoding. */
+const length = fc.constantFrom(0, 1, 2, 64, 65, 255, 256);
+const bytes = fc.tuple(length, fc.nat(255)).map(([size, fill]) => new Uint8Array(size).fill(fill));
+const counter = fc.oneof(
+  fc.constantFrom(0, 1, 127, 128, 255, 256, 65_535, 65_536, 0xffff_ffff, 0x1_0000_0000, Number.MAX_SAFE_INTEGER),
+  fc.maxSafeNat(),
+);
+const lease = fc.oneof(fc.constant(NO_LEASE), fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }).map(leaseId));
+const keyValue: fc.Arbitrary<KeyValue> = fc
+  .tuple(bytes, counter, counter, counter, bytes, lease)
+  .map(([key, create, mod, version, value, id]) => ({
+    ...{ key, createRevision: revision(create), modRevision: revision(mod), version, value, lease: id },
+  }));
+const few = fc.array(keyValue, { maxLength: 4 });
+const many = fc.constantFrom(15, 16, 17).map((count) => Array<KeyValue>(count).fill(small(0, 1)));
+const range: fc.Arbitrary<RangeResult> = fc
+  .tuple(counter, fc.oneof({ weight: 5, arbitrary: few }, many), fc.boolean(), counter)
+  .map(([at, kvs, more, count]) => ({ kind: "range", revision: revision(at), kvs, more, count }));
+const put: fc.Arbitrary<PutResult> = counter.map((at) => ({ kind: "put", revision: revision(at) }));
+
+function expectAnswer(written: Uint8Array, at: number, raftTerm: number, result: RangeResult | PutResult): void {
+  expect(Buffer.compare(written, pack([null, null, at, raftTerm, RESULTS.write(result)]))).toBe(0);
+}
+
+/** The same tables, with nothing read by hand. */
+const ANSWERS = new Messages<Result>("kind of result", undefined, RESULTS.table);
+const QUESTIONS = new Messages<Request>("kind of request", undefined, REQUESTS.table);
+
+function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, table: Messages<M>, message: M): void {
+  const bytes = pack(table.write(message));
+  const [read, wanted] = [direct, table].map((messages) => {
+    const from = new MsgpackReader(bytes, 0);
+    const value = messages.read(from);
+    from.end();
+    return value;
+  });
+  expect(read).toEqual(wanted);
+}
+
+test(`answers have the bytes of the tables (seed ${seed})`, () => {
+  const answers = fc.array(fc.tuple(counter, counter, fc.oneof(range, put)), { minLength: 1, maxLength: 10 });
+  fc.assert(
+    fc.property(answers, (given) => {
+      for (const [at, raftTerm, result] of given) {
+        expectAnswer(writeAnswer(at, raftTerm, result)!, at, raftTerm, result);
+        expectSame(RESULTS, ANSWERS, result);
+      }
+    }),
+    { seed, numRuns: 100 },
+  );
+  const lengths = [65_535, 65_536, 200_000];
+  const kvs = [...lengths.map((size) => small(1, size)), ...Array<KeyValue>(70_000).fill(small(0, 0))];
+  const long: RangeResult = { kind: "range", revision: revision(1), kvs, more: true, count: 1 };
+  expectAnswer(writeAnswer(1, 1, long)!, 1, 1, long);
+});
+
+test("a request stays as it is while others are written", () => {
+  const puts = [1, 2, 3].map((fill): Request => ({ kind: "put", key: Uint8Array.of(fill), value: new Uint8Array(9) }));
+  const written = puts.map((put) => writeRequest(put)!);
+  for (const [i, put] of puts.entries()) expect(Buffer.compare(written[i]!, pack(REQUESTS.write(put)))).toBe(0);
+});
+
+test(`requests have the bytes of the tables, or are left to them (seed ${seed})`, () => {
+  const plain = fc.oneof(
+    fc.tuple(bytes, bytes).map(([key, value]): Request => ({ kind: "put", key, value })),
+    bytes.map((key): Request => ({ kind: "range", key })),
+    fc.tuple(bytes, bytes).map(([key, rangeEnd]): Request => ({ kind: "range", key, rangeEnd })),
+    bytes.map((key): Request => ({ kind: "range", key, serializable: true })),
+  );
+  fc.assert(
+    fc.property(plain, anyRequest, (one, any) => {
+      expect(Buffer.compare(writeRequest(one)!, pack(REQUESTS.write(one)))).toBe(0);
+      for (const request of [one, any]) expectSame(REQUESTS, QUESTIONS, request);
+      expect(Buffer.compare(writeRequest(any) ?? pack(REQUESTS.write(any)), pack(REQUESTS.write(any)))).toBe(0);
+    }),
+    { seed, numRuns: 500 },
+  );
+});
+
+test("keys and values that are no bytes are left to the tables, which refuse them", () => {
+  const key = Uint8Array.of(97);
+  for (const wrong of ["abc", 5, null, undefined, [1, 2], {}, new Uint16Array(2), new DataView(new ArrayBuffer(2))]) {
+    const requests = [
+      { kind: "put", key: wrong, value: key },
+      { kind: "put", key, value: wrong },
+      { kind: "range", key: wrong },
+    ] as unknown as Request[];
+    for (const request of requests) {
+      expect(writeRequest(request)).toBeUndefined();
+      expect(() => encodeRequest(request)).toThrow(expect.objectContaining({ code: "INVALID_REQUEST" }));
+    }
+  }
+});

@@ -1,0 +1,67 @@
+/** A row of request-table.ts that lacks something does not compile. `npm run typecheck` reads the expected errors below. */
+import { expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { flag, key, optional, rangeEnd, text } from "../../../src/protocol/fields.ts";
+import { type RequestKind, ruleOf } from "../../../src/protocol/request-table.ts";
+import type { DeleteRangeRequest, Request, StatusRequest, TxnRequest } from "../../../src/protocol/requests.ts";
+
+const rules = {
+  changes: "store",
+  adds: 0,
+  asksLeader: true,
+  byLearner: false,
+  waits: false,
+  needs: "root",
+  page: "edit",
+} as const;
+
+const whole: RequestKind<DeleteRangeRequest> = {
+  wire: [3, { key, rangeEnd: optional(rangeEnd), prevKv: flag }],
+  ...rules,
+};
+
+// @ts-expect-error: A field is missing.
+const withoutField: RequestKind<DeleteRangeRequest> = { wire: [3, { key, rangeEnd: optional(rangeEnd) }], ...rules };
+
+const withoutKey: RequestKind<DeleteRangeRequest> = {
+  // @ts-expect-error: The key has the form of a text, so no namespace would move it.
+  wire: [3, { key: text, rangeEnd: optional(rangeEnd), prevKv: flag }],
+  ...rules,
+};
+
+const { byLearner: _, ...unruled } = rules;
+// @ts-expect-error: Whether a learner answers is missing.
+const withoutLearner: RequestKind<StatusRequest> = { wire: [12, {}], ...unruled };
+
+const { adds: __, ...free } = rules;
+// @ts-expect-error: How many bytes it adds is missing. A full store would take it.
+const withoutBytes: RequestKind<StatusRequest> = { wire: [12, {}], ...free };
+
+test("each row states its rules", () => {
+  for (const row of [whole, withoutField, withoutKey]) expect(row.wire[0]).toBe(3);
+  for (const row of [withoutLearner, withoutBytes]) expect(row.wire[0]).toBe(12);
+});
+
+const a = encodeUtf8("a");
+const txn = (...success: TxnRequest["success"]): Request => ({ kind: "txn", compare: [], success, failure: [] });
+
+test.each<[string, Request, readonly string[]]>([
+  ["a linearizable range", { kind: "range", key: a }, ["changes nothing", "asksLeader"]],
+  ["a serializable range", { kind: "range", key: a, serializable: true }, ["changes nothing", "byLearner"]],
+  ["a put", { kind: "put", key: a, value: a }, ["changes store", "asksLeader"]],
+  ["a txn of reads", txn({ kind: "range", key: a }), ["changes nothing", "asksLeader"]],
+  ["a txn that writes", txn({ kind: "put", key: a, value: a }), ["changes store", "asksLeader"]],
+  ["a question about alarms", { kind: "alarm", action: "get" }, ["changes nothing", "asksLeader"]],
+  ["a change of the members", { kind: "memberAdd", peerUrls: [] }, ["changes cluster", "asksLeader"]],
+  ["a lock", { kind: "lock", name: a }, ["changes cluster", "waits"]],
+  ["the status", { kind: "status" }, ["changes nothing", "byLearner"]],
+])("%s", (_name, request, expected) => {
+  const held = (["asksLeader", "byLearner", "waits"] as const).filter((name) => ruleOf(request, name));
+  const changes = ruleOf(request, "changes");
+  expect([`changes ${changes}`, ...held]).toEqual(expected);
+});
+
+test("a kind that does not exist is refused by name", () => {
+  const request = { kind: "constructor" } as unknown as Request;
+  expect(() => ruleOf(request, "changes")).toThrow("unknown kind of request");
+});

@@ -1,0 +1,272 @@
+/** The driver between a real core and a real log: what leaves when, and what it does about late, repeated and broken things. */
+import { describe, expect, test } from "vitest";
+import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import { logIndex, memberId, term } from "../../../src/base/ids.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import type { Entry } from "../../../src/raft/entry.ts";
+import type { Append } from "../../../src/raft/message.ts";
+import { entry } from "../../support/storage.ts";
+import { FLUSH_BYTES, OTHER, Pieces } from "./pieces.ts";
+
+/** The first entries of term 1, from the leader. */
+const append = (count: number, more: Partial<Append> = {}): Append => ({
+  ...{ kind: "append", term: term(1), prevIndex: logIndex(0), prevTerm: term(0), commit: logIndex(0), session: 1 },
+  entries: Array.from({ length: count }, (_, i) => entry(i + 1, 1)),
+  ...more,
+});
+
+test("an append is answered only when it is on disk, and what comes meanwhile is one more write", async () => {
+  const member = await Pieces.open(3);
+  member.driver.start();
+  member.disk.stall(true);
+  for (const count of [1, 2, 3]) member.hear(append(count));
+  await member.world.runFor(500);
+  expect(member.answers("appendResponse")).toEqual([]);
+  member.disk.stall(false);
+  await member.world.runFor(50);
+  const answered = member.answers("appendResponse");
+  expect(answered.at(-1)).toMatchObject({ index: 3, rejected: false });
+  expect(member.raft.status()).toMatchObject({ lastIndex: 3, persistedIndex: 3, leader: OTHER });
+});
+
+test("an append that comes twice, or late, changes nothing more", async () => {
+  const member = await Pieces.open(3);
+  member.driver.start();
+  member.hear(append(3));
+  await member.world.runFor(50);
+  member.hear(append(3));
+  member.hear(append(1));
+  await member.world.runFor(50);
+  expect(member.answers("appendResponse").filter(({ rejected }) => rejected)).toEqual([]);
+  expect(member.raft.status().lastIndex).toBe(3);
+  expect(member.failures).toEqual([]);
+});
+
+test("a message that cannot be read is dropped, and the next one is served", async () => {
+  const member = await Pieces.open(3);
+  member.driver.start();
+  member.driver.onMessage(OTHER, Uint8Array.of(250, 1, 2));
+  expect(member.warnings).toEqual(["dropped a malformed message"]);
+  member.hear(append(1));
+  await member.world.runFor(50);
+  expect(member.answers("appendResponse")).toHaveLength(1);
+  expect(member.failures).toEqual([]);
+});
+
+test("a write that fails ends the member: nothing was answered, and everybody who waited for it hears", async () => {
+  const member = await Pieces.open(3);
+  member.driver.start();
+  await member.world.runFor(50);
+  member.disk.failNextWrite("DISK_FULL", "wal");
+  member.hear(append(1));
+  const noted = member.driver.noteMember(memberId(9n));
+  await expect(member.world.settle(noted)).rejects.toMatchObject({ code: "STOPPED" });
+  expect(member.failures).toEqual([expect.objectContaining({ code: "DISK_FULL" })]);
+  // It stays silent, whatever comes.
+  member.hear(append(2));
+  await member.world.runFor(5_000);
+  expect(member.answers("appendResponse")).toEqual([]);
+  await expect(member.driver.written()).rejects.toBeInstanceOf(StoreError);
+});
+
+test("a proposal whose time is up before there is a leader never reaches the log", async () => {
+  const member = await Pieces.open(1);
+  member.driver.start();
+  const late = member.put("late", 1, 200);
+  const error: unknown = await member.world.settle(late.applied.catch((reason: unknown) => reason));
+  expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "rejected" });
+  await member.lead();
+  const { index } = await member.done("in time");
+  // The leader's own first entry, and this one.
+  expect(index).toBe(2);
+});
+
+test("a write that takes longer than an election timeout is counted once", async () => {
+  const member = await Pieces.open(1);
+  await member.lead();
+  await member.done("a");
+  member.disk.stall(true);
+  const slow = member.put("b");
+  await member.world.runFor(5_000);
+  expect(member.driver.slowWrites).toBe(1);
+  member.disk.stall(false);
+  await member.world.settle(slow.applied);
+  expect(member.driver.slowWrites).toBe(1);
+});
+
+describe("what arrives while the leader writes", () => {
+  /** The entries that three puts come to, of which the first begins a write. */
+  async function placesOf(member: Pieces): Promise<(readonly [index: number, position: number])[]> {
+    await member.lead();
+    await member.done("before");
+    const first = member.put("a");
+    await member.world.until(() => member.proposals.count === 1 && first.proposal.group !== undefined, 100);
+    const more = ["b", "c", "d"].map((key) => member.put(key));
+    const applied = await member.world.settle(Promise.all([first, ...more].map((each) => each.applied)));
+    expect(member.failures).toEqual([]);
+    const from = applied[0]!.index;
+    return applied.map(({ index, position }) => [index - from, position]);
+  }
+
+  test("is one entry", async () => {
+    expect(await placesOf(await Pieces.open(1))).toEqual([
+      [0, 0],
+      [1, 0],
+      [1, 1],
+      [1, 2],
+    ]);
+  });
+
+  test("takes no more memory than the flush allows, also where a request of a few bytes writes a large value", async () => {
+    const member = await Pieces.open(1);
+    await member.lead();
+    await member.done("k", FLUSH_BYTES / 2);
+    let most = 0;
+    const puts = Array.from({ length: 100 }, () =>
+      member.propose({ kind: "put", key: encodeUtf8("k"), value: new Uint8Array(0), ignoreValue: true }),
+    );
+    for (const { applied } of puts) {
+      void applied.then(() => {
+        most = Math.max(most, member.dir.state.unflushedBytes);
+      });
+    }
+    await member.world.settle(Promise.all(puts.map((each) => each.applied)));
+    expect(most).toBeGreaterThan(FLUSH_BYTES);
+    expect(most).toBeLessThan(10 * FLUSH_BYTES);
+  });
+});
+
+describe("callers that send the next command once they are answered", () => {
+  /** Lets `callers` put `times` each, `thinkMs` after each answer. Returns the entries that it took and the mean wait for an answer. */
+  async function closedLoop(
+    member: Pieces,
+    callers: number,
+    times: number,
+    thinkMs: number,
+  ): Promise<[number, number]> {
+    const { clock } = member.world;
+    const before = (await member.done("before")).index;
+    let waited = 0;
+    const caller = async (id: number): Promise<void> => {
+      // They begin as two halves: the second comes while the first is written.
+      await sleep(clock, id % 2);
+      for (let i = 0; i < times; i++) {
+        const from = clock.now();
+        await member.put(`${id}`).applied;
+        waited += clock.now() - from;
+        await sleep(clock, thinkMs);
+      }
+    };
+    await member.world.settle(Promise.all(Array.from({ length: callers }, (_, id) => caller(id))));
+    return [member.raft.status().lastIndex - before, waited / (callers * times)];
+  }
+
+  test("share one entry", async () => {
+    const member = await Pieces.open(1);
+    await member.lead();
+    const [entries] = await closedLoop(member, 50, 20, 1);
+    expect(entries).toBeLessThan(1.2 * 20);
+  });
+
+  test("wait no longer than one alone if they take their time", async () => {
+    const member = await Pieces.open(1);
+    await member.lead();
+    const [, alone] = await closedLoop(member, 1, 500, 7);
+    const [, together] = await closedLoop(member, 3, 500, 7);
+    expect(together).toBeLessThan(1.5 * alone);
+  });
+
+  test("are not held to the pace of a slower one", async () => {
+    const member = await Pieces.open(1);
+    await member.lead();
+    const [, alone] = await closedLoop(member, 1, 300, 0);
+    const slower = closedLoop(member, 1, 200, 2.5);
+    const [, beside] = await closedLoop(member, 1, 300, 0);
+    await slower;
+    expect(beside).toBeLessThan(2 * alone);
+  });
+
+  test("do not make those wait who come at a steady rate", async () => {
+    const member = await Pieces.open(1);
+    const { clock } = member.world;
+    await member.lead();
+    const [, alone] = await closedLoop(member, 1, 500, 7);
+    let waited = 0;
+    const puts: Promise<void>[] = [];
+    for (let i = 0; i < 2_000; i++) {
+      const from = clock.now();
+      puts.push(member.put(`${i}`).applied.then(() => void (waited += clock.now() - from)));
+      await member.world.runFor(0.5);
+    }
+    await member.world.settle(Promise.all(puts));
+    // Whoever comes during a write waits for its end, too.
+    expect(waited / puts.length).toBeLessThan(1.8 * alone);
+  });
+});
+
+test("the next write begins before this member applies what is committed", async () => {
+  const member = await Pieces.open(3);
+  member.driver.start();
+  const empty = (index: number): Entry => ({ ...entry(index, 1), data: EMPTY });
+  member.hear(append(0, { entries: [empty(1)] }));
+  await member.world.runFor(50);
+  const { machine } = member.applier;
+  const appliedAt: number[] = [];
+  member.disk.onStep = (what, path) => {
+    if (what === "begin batch" && path.startsWith("wal/")) appliedAt.push(machine.applied.index);
+  };
+  const second = { prevIndex: logIndex(1), prevTerm: term(1), entries: [empty(2)], commit: logIndex(1) };
+  member.hear(append(0, second));
+  await member.world.runFor(50);
+  expect([appliedAt, machine.applied.index]).toEqual([[0], 1]);
+});
+
+describe("a commit update", () => {
+  async function leader(): Promise<Pieces> {
+    const member = await Pieces.open(3);
+    await member.leadOthers();
+    member.acknowledge();
+    await member.world.runFor(50);
+    return member;
+  }
+
+  /** Puts a key, which is sent to the others, acknowledged and applied. */
+  async function put(member: Pieces): Promise<void> {
+    member.sent.length = 0;
+    const { applied } = member.put("k");
+    await member.world.until(() => member.answers("append").length > 0, 100);
+    member.acknowledge();
+    await member.world.settle(applied);
+  }
+
+  const updates = (member: Pieces): readonly Append[] =>
+    member.answers("append").filter(({ entries }) => entries.length === 0);
+
+  test("leaves with the entries of the next put, if that comes at once", async () => {
+    const member = await leader();
+    // The update on the leader's own first entry has waited in vain.
+    await put(member);
+    for (let i = 0; i < 20; i++) {
+      await put(member);
+      expect(updates(member)).toEqual([]);
+    }
+    await member.world.runFor(5);
+    expect(updates(member)).toMatchObject([{ commit: member.raft.status().commit }]);
+  });
+
+  test("waits ever less often if nothing comes", async () => {
+    const member = await leader();
+    const { world } = member;
+    let waits = 0;
+    for (let i = 0; i < 100; i++) {
+      await put(member);
+      const appliedAt = world.clock.now();
+      expect(await world.until(() => updates(member).length > 0, 5)).toBe(true);
+      if (world.clock.now() - appliedAt >= 1) waits += 1;
+      await world.runFor(10);
+    }
+    expect(waits).toBeGreaterThan(0);
+    expect(waits).toBeLessThan(10);
+  });
+});

@@ -1,0 +1,16 @@
+/** Many long values at once go to the followers one message after another, without a wait for each answer. */
+import { expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { Story } from "../../support/story.ts";
+
+test("no message with long values is refused because earlier ones are still on the way", async () => {
+  const { cluster, world } = await new Story(1, {}, { syncMs: [2, 5] }).ready();
+  const servers = cluster.names.map((name) => cluster.server(name)!);
+  const leader = cluster.server(cluster.leader!)!;
+  const puts = Array.from({ length: 200 }, (_, i) =>
+    leader.handle({ kind: "put", key: encodeUtf8(`k${i}`), value: new Uint8Array(64 << 10) }, { timeoutMs: 60_000 }),
+  );
+  await world.settle(Promise.all(puts));
+  const refused = servers.flatMap((server) => server.measured().counts.peers.map(({ sendFailures }) => sendFailures));
+  expect(refused).toEqual(refused.map(() => 0));
+});

@@ -1,0 +1,35 @@
+import { expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { term } from "../../../src/base/ids.ts";
+import { OwnedClock } from "../../../src/platform/clock.ts";
+import { Replica } from "../../../src/replica/replica.ts";
+import { checkedOptions } from "../../../src/server/checked-options.ts";
+import { MetricsSink } from "../../../src/server/metrics/histograms.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
+
+test("a caller that repeats a refused command at once does not keep the event loop from its other work", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const boot = world.host("n1").boot();
+  const clock = new OwnedClock(boot.clock);
+  const options = checkedOptions({ name: "n1", bootstrap: { kind: "alone" } });
+  const replica = await world.settle(
+    Replica.open({ ...boot, clock }, options, new MetricsSink(), new Promise(() => {})),
+  );
+  await world.settle(replica.start([], () => Promise.reject(new Error("nobody asks"))));
+  await world.runFor(100);
+  let attempts = 0;
+  let attemptsBefore = Infinity;
+  clock.defer(() => {
+    attemptsBefore = attempts;
+  });
+  const put = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("1") } as const;
+  const repeat = async (): Promise<void> => {
+    for (; attempts < 20; attempts++) {
+      const refused = replica.propose(put, clock.now() + 1_000, { onlyIn: term(99) });
+      await refused.catch((error: unknown) => expect(error).toMatchObject({ code: "NOT_LEADER" }));
+    }
+  };
+  await world.settle(repeat());
+  expect(attemptsBefore).toBeLessThanOrEqual(1);
+  await world.settle(replica.close());
+});

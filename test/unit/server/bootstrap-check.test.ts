@@ -1,0 +1,26 @@
+/** New members, and what comes between their first start and their first word from the cluster. */
+import { expect, test } from "vitest";
+import { clusterId, memberId } from "../../../src/base/ids.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { Server } from "../../../src/server/server.ts";
+import { SimulatedWorld } from "../../../src/testing/index.ts";
+
+test("one that was killed before it had anything from its cluster starts again with its list", async () => {
+  const world = new SimulatedWorld({ seed: 2 });
+  const host = world.host("n1");
+  const own = { name: "n1", listenPeerUrl: "ws://n1:7401" };
+  // Of a cluster in which no founder is left: nothing shows its token.
+  const members = [3n, 4n].map((id, i) => {
+    const peerUrls = [`ws://n${i + 1}:7401`];
+    return { id: memberId(id), name: "", peerUrls, clientUrls: [], isLearner: false };
+  });
+  const join = { kind: "join", id: memberId(3n), clusterId: clusterId(5n), members } as const;
+  const born = await world.settle(Server.open(host.boot(silent), { ...own, bootstrap: join }));
+  host.kill("cut");
+  born.kill();
+  const list = members.map(({ peerUrls }, i) => ({ name: `n${i + 1}`, peerUrl: peerUrls[0]! }));
+  const bootstrap = { kind: "static", token: "second", members: list } as const;
+  const again = await world.settle(Server.open(host.boot(silent), { ...own, bootstrap }));
+  expect(again.id).toBe(born.id);
+  again.kill();
+});

@@ -1,0 +1,334 @@
+/** The memory budget for client connections, the share of unauthenticated callers, and the option `etcdApi`. */
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, type Socket } from "node:net";
+import { PassThrough } from "node:stream";
+import { expect, onTestFinished, test } from "vitest";
+import { WebSocket } from "ws";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { deferred } from "../../../src/base/deferred.ts";
+import type { Node } from "../../../src/index.ts";
+import { ResultRoom } from "../../../src/kv/result-limit.ts";
+import { runSlice } from "../../../src/kv/time-slicing.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { encodeClientHello } from "../../../src/protocol/codec.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
+import { AddressQueue } from "../../../src/transport/address-queue.ts";
+import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
+import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
+import { GrpcClient } from "../../support/grpc-client.ts";
+import { openClient, openNode } from "../../support/node.ts";
+import { Member } from "../../support/state.ts";
+import { enableUsers, PASSWORD } from "../../support/users.ts";
+
+const post = (node: Node, path: string, body: object): Promise<Response> =>
+  fetch(`${httpUrl(node.clientUrl!)}/v3${path}`, { method: "POST", body: JSON.stringify(body) });
+
+function socketTo(url: string): Socket {
+  const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
+  onTestFinished(() => void socket.destroy());
+  return socket.resume();
+}
+const closed = (socket: Socket): Promise<unknown> => new Promise((resolve) => socket.once("close", resolve));
+
+test("a full budget rejects large requests, and closes the connection that holds most", () => {
+  const budget = new MemoryBudget(6_400);
+  const evicted: string[] = [];
+  const [large, small] = [budget.open(() => evicted.push("large")), budget.open(() => evicted.push("small"))];
+  large.buffer(4_700);
+  large.hold(100);
+  expect([large.hasRoom(1), small.hasRoom(100), small.hasRoom(101)]).toEqual([false, true, false]);
+  small.buffer(1_601);
+  expect([evicted, budget.bytes]).toEqual([["large"], 1_701]);
+  large.hold(-100);
+  small.close();
+  expect(budget.bytes).toBe(0);
+});
+
+test("unauthenticated connections share a sixteenth of the budget", () => {
+  const budget = new MemoryBudget(1_600, () => true);
+  const evicted: string[] = [];
+  const [user, other] = [budget.open(() => evicted.push("user")), budget.open(() => evicted.push("other"))];
+  user.authenticate();
+  user.buffer(1_000);
+  other.buffer(100);
+  expect([evicted, user.hasRoom(50), other.hasRoom(1)]).toEqual([[], true, false]);
+  other.buffer(1);
+  expect(evicted).toEqual(["other"]);
+});
+
+test("a response above the budget is rejected in every protocol, and memory comes back", async () => {
+  const node = await openNode({ maxClientMemoryBytes: 1 << 20 });
+  for (const key of ["a", "b"]) await node.client().put(key, new Uint8Array(450_000));
+  const client = await openClient({ endpoints: [node.clientUrl!] });
+  using grpc = new GrpcClient(node.clientUrl!.replace("ws://", ""));
+  const range = (end: string): Promise<unknown> =>
+    grpc.call("/etcdserverpb.KV/Range", ["RangeRequest", "RangeResponse"], { key: btoa("a"), range_end: btoa(end) });
+  await expect(range("c")).rejects.toMatchObject({ code: 8, details: "etcdserver: too many requests" });
+  expect((await post(node, "/kv/range", { key: btoa("a"), range_end: btoa("c") })).status).toBe(429);
+  await expect(client.get("a", { rangeEnd: "c", timeoutMs: 300 })).rejects.toThrow();
+  for (let i = 0; i < 4; i++) {
+    await range("b");
+    await client.get("a");
+    await (await post(node, "/kv/range", { key: btoa("a") })).json();
+  }
+});
+
+test("lease keep-alives pass while the budget rejects other requests", async () => {
+  const node = await openNode({ maxClientMemoryBytes: 64 << 10 });
+  const client = await openClient({ endpoints: [node.clientUrl!] });
+  const { id } = (await node.client().request({ kind: "leaseGrant", ttl: 600 })).result;
+  // A message that never ends fills three quarters of the budget.
+  const [filler, hello] = [new WebSocket(node.clientUrl!), new FrameWriter(64)];
+  onTestFinished(() => filler.terminate());
+  hello.plain(FROM_CLIENT.hello, encodeClientHello());
+  await once(filler, "open");
+  filler.send(hello.finish());
+  await once(filler, "message");
+  filler.send(new Uint8Array(50_000), { fin: false });
+  filler.ping();
+  await once(filler, "pong");
+  await expect(client.get("a")).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS" });
+  expect((await client.request({ kind: "leaseKeepAlive", id })).result.ttl).toBe(600);
+  expect(await (await post(node, "/lease/keepalive", { ID: String(id) })).text()).toContain('"TTL":"600"');
+  using grpc = new GrpcClient(node.clientUrl!.replace("ws://", ""));
+  const stream = grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", ["LeaseKeepAliveRequest", "LeaseKeepAliveResponse"]);
+  stream.write({ ID: String(id) });
+  expect((await stream[Symbol.asyncIterator]().next()).value).toMatchObject({ TTL: "600" });
+  stream.cancel();
+});
+
+test("an unauthenticated request above 8 KiB is rejected before it is decoded", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  // A put without a key is malformed, which the member notices only if it decodes the request.
+  const said = async (length: number): Promise<string> =>
+    (await post(node, "/kv/put", { value: "A".repeat(length) })).text();
+  expect(await said(8_000)).toContain("key is not provided");
+  expect(await said(8_200)).toContain("user name is empty");
+  using grpc = new GrpcClient(node.clientUrl!.replace("ws://", ""));
+  const put = grpc.call("/etcdserverpb.KV/Put", ["PutRequest", "PutResponse"], { value: new Uint8Array(8_200) });
+  await expect(put).rejects.toMatchObject({ details: "etcdserver: user name is empty" });
+  const user = await openClient({ endpoints: [node.clientUrl!], username: "root", password: PASSWORD });
+  await user.put("a", new Uint8Array(100_000));
+});
+
+test("unauthenticated callers get few watch streams", async () => {
+  const node = await openNode({ maxWatchers: 16 });
+  await enableUsers(node.client());
+  const session = connectHttp2(httpUrl(node.clientUrl!));
+  onTestFinished(() => session.destroy());
+  const headers = { ":method": "POST", ":path": "/etcdserverpb.Watch/Watch", "content-type": "application/grpc" };
+  const streams = Array.from({ length: 16 }, () =>
+    session
+      .request(headers)
+      .on("error", () => {})
+      .resume(),
+  );
+  const [trailers] = await once(streams[15]!, "trailers");
+  expect(trailers).toMatchObject({ "grpc-message": "etcdserver: user name is empty" });
+  await node.client().put("a", "");
+  for await (const _ of node.client().watch("a", { startRevision: 1 })) break;
+});
+
+test("one address gets a part of the password checks", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const login = (i: number): Promise<Response> => post(node, "/auth/authenticate", { name: "root", password: `${i}` });
+  const responses = await Promise.all(Array.from({ length: 40 }, (_, i) => login(i)));
+  expect(responses.map(({ status }) => status)).toContain(429);
+});
+
+test("an unauthenticated frame with too many messages closes its connection", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const connection = await new WebSocketNetwork().dial(node.clientUrl!, { maxFrameBytes: 1 << 20, timeoutMs: 30_000 });
+  const [hello, pings] = [new FrameWriter(64), new FrameWriter(64)];
+  hello.plain(FROM_CLIENT.hello, encodeClientHello());
+  for (let i = 0; i < 1_025; i++) pings.plain(FROM_CLIENT.ping);
+  connection.onFrame = () => connection.send(pings.finish());
+  connection.send(hello.finish());
+  const reason = await new Promise((resolve) => {
+    connection.onClose = resolve;
+  });
+  expect(reason).toContain("too many messages");
+});
+
+test("one unauthenticated connection too many closes the oldest of the address that has most", async () => {
+  const queue = new AddressQueue<number>();
+  for (const [i, remote] of ["a:1", "b:1", "b:2"].entries()) queue.add(i, remote);
+  expect(queue.victim).toBe(1);
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    ...{ budget: new MemoryBudget(1 << 20, () => true), maxUnauthenticated: 1 },
+  });
+  onTestFinished(() => listener.close());
+  const first = socketTo(listener.url).setEncoding("latin1");
+  await once(first, "connect");
+  socketTo(listener.url);
+  expect(String(await once(first, "data"))).toContain("TOO_MANY_CONNECTIONS");
+});
+
+test("too many pipelined requests close their connection, and their handlers hear of it", async () => {
+  let [begun, aborted] = [0, 0];
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    onRequest(exchange) {
+      begun += 1;
+      exchange.onAbort = () => void (aborted += 1);
+    },
+  });
+  onTestFinished(() => listener.close());
+  socketTo(listener.url).write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(129));
+  await expect.poll(() => [begun, aborted], { timeout: 30_000 }).toEqual([128, 128]);
+});
+
+test("unauthenticated sockets are read in small pieces, in turn", async () => {
+  const throttle = new ReadThrottle(new NodeClock(), () => false);
+  const pieces: string[] = [];
+  const ends = ["a", "b"].map((name) => {
+    const socket = new PassThrough().end(Buffer.alloc(5_000));
+    throttle.add(socket, "host");
+    socket.on("data", ({ length }: Buffer) => pieces.push(`${name} ${length}`));
+    return once(socket, "end");
+  });
+  await Promise.all(ends);
+  throttle.close();
+  expect(pieces).toEqual(["a 2048", "b 2048", "a 2048", "b 2048", "a 904", "b 904"]);
+});
+
+test("addresses take turns at being read", async () => {
+  const throttle = new ReadThrottle(new NodeClock(), () => false);
+  const order: string[] = [];
+  const ends = ["a", "a", "a", "b"].map((address) => {
+    const socket = new PassThrough().end("x");
+    throttle.add(socket, address);
+    socket.on("data", () => order.push(address));
+    return once(socket, "end");
+  });
+  await Promise.all(ends);
+  throttle.close();
+  expect(order).toEqual(["a", "b", "a", "a"]);
+});
+
+test("the peer port reads in small pieces until the other side has proved itself", async () => {
+  const pieces: number[] = [];
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], isForPeers: true, onConnection() {} },
+    onRequest(exchange) {
+      exchange.onData = ({ length }) => void pieces.push(length);
+      exchange.onEnd = () => exchange.abort();
+    },
+  });
+  onTestFinished(() => listener.close());
+  const socket = socketTo(listener.url);
+  socket.write(`POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5000\r\n\r\n${"x".repeat(5_000)}`);
+  await closed(socket);
+  expect(Math.max(...pieces)).toBe(2_048);
+});
+
+test("an unauthenticated connection gets 16 pongs in a second", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const socket = new WebSocket(node.clientUrl!);
+  let pongs = 0;
+  socket.on("pong", () => void (pongs += 1));
+  await once(socket, "open");
+  // The member's second may end between two pings.
+  for (let i = 0; i < 33; i++) socket.ping();
+  const [, reason] = await once(socket, "close");
+  expect(String(reason)).toBe("too many pings");
+  expect(pongs).toBeGreaterThanOrEqual(16);
+});
+
+test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const bytes = deferred<number>();
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], budget, onConnection() {} },
+    onRequest: () => bytes.resolve(budget.bytes),
+  });
+  onTestFinished(() => listener.close());
+  const session = connectHttp2(httpUrl(listener.url));
+  onTestFinished(() => session.destroy());
+  session.request({ ":path": "/" }).on("error", () => {});
+  expect(await bytes.promise).toBeGreaterThan(16_384);
+  session.destroy();
+  await expect.poll(() => budget.bytes, { timeout: 30_000 }).toBe(0);
+});
+
+test("TLS clients connect while many handshakes are in progress", async () => {
+  const folder = await CertificateFolder.make();
+  onTestFinished(() => folder.remove());
+  const listener = await secureNetwork(folder.member).listen({
+    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+  });
+  onTestFinished(() => listener.close());
+  const network = secureNetwork(folder.client);
+  const dial = (): Promise<unknown> => network.dial(listener.url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+  expect(await Promise.all(Array.from({ length: 64 }, dial))).toHaveLength(64);
+});
+
+test("a connection that offers an upgrade with each request collects no listeners", async () => {
+  const warnings: string[] = [];
+  const note = ({ name }: Error): void => void warnings.push(name);
+  process.on("warning", note);
+  onTestFinished(() => void process.off("warning", note));
+  const socket = socketTo((await openNode()).clientUrl!);
+  for (let i = 0; i < 12; i++) {
+    socket.write("OPTIONS /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n");
+    await once(socket, "data");
+  }
+  expect(warnings).not.toContain("MaxListenersExceededWarning");
+});
+
+test("long reads share the steps of a turn, and half of the budget", async () => {
+  const clock = new NodeClock();
+  const budget = new MemoryBudget(1_000);
+  const scheduler = new ReadScheduler(clock, budget);
+  let slices = 0;
+  const read = (heldBytes: number): Promise<unknown> => {
+    let left = 3;
+    const step = (): string | undefined => {
+      slices += 1;
+      return --left === 0 ? "done" : undefined;
+    };
+    return scheduler.run({ step, heldBytes, close() {} }, { callerDeadline: Infinity }).catch(({ code }) => code);
+  };
+  const many = Array.from({ length: 20 }, () => read(0));
+  expect(slices).toBe(8);
+  expect(new Set(await Promise.all(many))).toEqual(new Set(["done"]));
+  expect(await Promise.all([read(501), read(1)])).toEqual(["done", "TOO_MANY_REQUESTS"]);
+  expect(budget.bytes).toBe(0);
+});
+
+test("a sort by value keeps no more values than a response may have", () => {
+  const member = new Member();
+  for (let i = 0; i < 10; i++)
+    member.ask({ kind: "put", key: encodeUtf8(`${i}`), value: new Uint8Array(200).fill(9 - i) });
+  const { store } = member.machine;
+  const sorted = (limit: number): unknown => {
+    const [room, budget] = [new ResultRoom(1_000, true), { left: 0 }];
+    const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), keysOnly: true } as const;
+    const request = { ...all, sortTarget: "value", sortOrder: "ascend", limit } as const;
+    const result = runSlice(store.range(request, store.revision, store.revision, budget, room), budget, 1_000);
+    return room.exceeded ? "too large" : result?.kvs.map(({ key }) => String.fromCharCode(...key));
+  };
+  expect([sorted(2), sorted(0)]).toEqual([["9", "8"], "too large"]);
+});
+
+test("without the etcd API, a member speaks no HTTP/2 and no JSON, and serves all else", async () => {
+  const node = await openNode({ etcdApi: false });
+  const socket = socketTo(node.clientUrl!);
+  socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+  await closed(socket);
+  expect(socket.bytesRead).toBe(0);
+  expect((await post(node, "/kv/put", { key: btoa("a") })).ok).toBe(false);
+  for (const page of ["/readyz", "/metrics"]) expect((await fetch(httpUrl(node.clientUrl!) + page)).status).toBe(200);
+  const client = await openClient({ endpoints: [node.clientUrl!] });
+  expect((await client.get("a")).count).toBe(0);
+});

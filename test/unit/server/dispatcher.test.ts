@@ -1,0 +1,87 @@
+/** Every kind of request reaches its handler under the same rules. */
+import { describe, expect, test } from "vitest";
+import { EMPTY } from "../../../src/base/bytes.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import { THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { ruleOf } from "../../../src/protocol/request-table.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import type { Replica } from "../../../src/replica/replica.ts";
+import type { AccessGate } from "../../../src/server/auth/authorizer.ts";
+import type { QuotaKeeper } from "../../../src/server/background/quota.ts";
+import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
+import type { Answers, Call, Handlers } from "../../../src/server/services/handlers.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
+import { answer } from "../../support/client-rig.ts";
+
+const { clock } = new SimulatedWorld({ seed: 1 });
+const LIST: Request = { kind: "leaseList" };
+const ANSWER = answer({ kind: "leaseList", leases: [] });
+
+/** Users are off. */
+const OPEN = { admit: () => THE_MEMBER, refusalSince: () => undefined } as unknown as AccessGate;
+
+const ROOMY = { admit: () => {} } as unknown as QuotaKeeper;
+
+/** Each call that reached a handler. */
+function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
+  const calls: Call[] = [];
+  const handlers = {
+    leaseList: async (_: Request, call: Call) => {
+      calls.push(call);
+      return ANSWER;
+    },
+    put: () => {
+      throw new StoreError("EMPTY_KEY");
+    },
+  };
+  const replica = { isLearner, machine: { users: { permissions: {} } } } as Replica;
+  return {
+    dispatcher: new Dispatcher(replica, OPEN, ROOMY, {} as Answers, clock, 7_000, handlers as unknown as Handlers),
+    calls,
+  };
+}
+
+describe("Dispatcher", () => {
+  test("gives consensus the member's own time at the most, and the caller's work all of its time", async () => {
+    const { dispatcher, calls } = dispatcherOf();
+    for (const timeoutMs of [1_000, 60_000])
+      expect(await dispatcher.handle(LIST, { timeoutMs }, THE_MEMBER)).toBe(ANSWER);
+    const now = clock.now();
+    expect(calls).toMatchObject([
+      { deadline: now + 1_000, callerDeadline: now + 1_000 },
+      { deadline: now + 7_000, callerDeadline: now + 60_000 },
+    ]);
+  });
+
+  test("what a handler throws at once is a rejection too", async () => {
+    const answered = dispatcherOf().dispatcher.handle(
+      { kind: "put", key: EMPTY, value: EMPTY },
+      { timeoutMs: 1 },
+      THE_MEMBER,
+    );
+    await expect(answered).rejects.toMatchObject({ code: "EMPTY_KEY" });
+  });
+
+  test.each(["constructor", "toString", "__proto__", "", undefined])("there is no request %j", async (kind) => {
+    const { dispatcher } = dispatcherOf();
+    const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, THE_MEMBER);
+    await expect(answered).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
+  });
+
+  test("a call that was cancelled before it came reaches nobody", async () => {
+    const { dispatcher, calls } = dispatcherOf();
+    await expect(dispatcher.handle(LIST, { timeoutMs: 1, signal: AbortSignal.abort("gone") }, THE_MEMBER)).rejects.toBe(
+      "gone",
+    );
+    expect(calls).toEqual([]);
+  });
+
+  test("a learner refuses what a learner does not serve", async () => {
+    expect(ruleOf(LIST, "byLearner")).toBe(false);
+    const { dispatcher, calls } = dispatcherOf(true);
+    await expect(dispatcher.handle(LIST, { timeoutMs: 1 }, THE_MEMBER)).rejects.toMatchObject({
+      code: "NOT_SUPPORTED_FOR_LEARNER",
+    });
+    expect(calls).toEqual([]);
+  });
+});

@@ -1,0 +1,228 @@
+/** While users are on, a caller without a login gets nothing, whichever way it takes and whatever it asks. */
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { inProcessClient } from "../../../src/client/in-process.ts";
+import { connect } from "../../../src/node/connect.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
+import { nodeWorld } from "../../../src/platform/node/world.ts";
+import {
+  CALLS,
+  DEFRAGMENT,
+  HASH,
+  KEEP_ALIVE,
+  type Method,
+  OBSERVE,
+  SNAPSHOT,
+  WATCH,
+} from "../../../src/protocol/etcd/messages.ts";
+import { NOBODY } from "../../../src/protocol/identity.ts";
+import { needsOf } from "../../../src/protocol/request-table.ts";
+import type { AuthRequest, Request } from "../../../src/protocol/requests.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import { Server } from "../../../src/server/server.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { seededRandom } from "../../support/random.ts";
+import { testSeed } from "../../support/seed.ts";
+import { REQUESTS, Stranger } from "../../support/stranger.ts";
+
+const key = encodeUtf8("secret");
+const name = "root";
+/** None of these may ever leave the member. The requests of a stranger do not name them. */
+const PLANTED = { key: "planted-key", value: "planted-value", user: "planted-user", role: "planted-role" };
+/** Keys that the member has drawn: one of them signs tokens. */
+const drawn: Uint8Array[] = [];
+
+let server: Server;
+let client: Client;
+
+beforeAll(async () => {
+  const node = nodeWorld({ dir: ".", log: silent });
+  const bytes = (length: number): Uint8Array => {
+    const random = node.random.bytes(length);
+    if (length === 32) drawn.push(random);
+    return random;
+  };
+  const world = { ...node, random: { next: () => node.random.next(), bytes } };
+  server = await Server.open(
+    { ...world, disk: new MemoryDisk(world), network: new WebSocketNetwork() },
+    {
+      name: "alone",
+      bootstrap: { kind: "alone" },
+      listenClientUrl: "ws://127.0.0.1:0",
+      // Would add entries to the log.
+      autoCompactionRetention: 0,
+    },
+  );
+  const ask = (request: Request): Promise<unknown> => server.handle(request, { timeoutMs: 5_000 });
+  await ask({ kind: "put", key, value: encodeUtf8("a value that nobody may see") });
+  await ask({ kind: "put", key: encodeUtf8(PLANTED.key), value: encodeUtf8(PLANTED.value) });
+  const users: readonly AuthRequest[] = [
+    { kind: "userAdd", name, password: "right" },
+    { kind: "userGrantRole", name, role: "root" },
+    { kind: "userAdd", name: PLANTED.user, password: "right" },
+    { kind: "roleAdd", name: PLANTED.role },
+    { kind: "userGrantRole", name: PLANTED.user, role: PLANTED.role },
+    { kind: "userAdd", name: "powerless", password: "right" },
+    { kind: "authEnable" },
+  ];
+  for (const request of users) await ask(request);
+  client = await connect({ endpoints: [server.clientUrl!], protocol: "quorate" });
+});
+
+afterAll(async () => {
+  await client.close();
+  await server.close();
+});
+
+/** An answer of the gateway, as text. */
+async function post(path: string, body: string): Promise<string> {
+  return (await fetch(`${httpUrl(server.clientUrl!)}/v3${path}`, { method: "POST", body })).text();
+}
+
+const calls = CALLS as unknown as Readonly<Record<string, Method<Request, unknown> | undefined>>;
+
+const ways: Readonly<Record<string, (request: Request) => Promise<unknown>>> = {
+  "in process": (request) => server.handle(request, { timeoutMs: 5_000 }, NOBODY),
+  "over a WebSocket": (request) => client.request(request),
+  "through etcd's gateway": async (request) => {
+    const call = calls[request.kind];
+    // Their calls are below.
+    if (call === undefined) throw new StoreError("UNAUTHENTICATED");
+    const text = await post(call.gateway[0]!, JSON.stringify(call.request.toJson(request)));
+    if (/user name is empty|authentication failed/.test(text)) throw new StoreError("UNAUTHENTICATED");
+  },
+};
+
+for (const [way, ask] of Object.entries(ways)) {
+  test(`every kind of request is refused ${way}, and costs no entry of the log`, async () => {
+    const before = server.status().applied;
+    const answered: string[] = [];
+    for (const request of REQUESTS) {
+      const code = await ask(request).then(
+        () => "OK",
+        ({ code }: { readonly code: string }) => code,
+      );
+      if (code !== "UNAUTHENTICATED") answered.push(`${request.kind}: ${code}`);
+    }
+    expect(answered).toEqual(["authStatus: OK"]);
+    expect(server.status().applied).toEqual(before);
+  });
+}
+
+test("a read that is answered at once is refused too", () => {
+  const read = { kind: "range", key, serializable: true } as const;
+  expect(() => server.answerNow(read, NOBODY, true)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
+});
+
+test("a watch is refused, also of the past", async () => {
+  const watching = (async () => {
+    for await (const _ of client.watch("secret", { startRevision: 1 })) return;
+  })();
+  await expect(watching).rejects.toMatchObject({ code: "UNAUTHENTICATED", message: "etcdserver: user name is empty" });
+});
+
+test("pages for probes need no login, and show no key, value or name", async () => {
+  const base = httpUrl(server.clientUrl!);
+  for (const page of ["/health", "/readyz", "/livez", "/version", "/metrics"]) {
+    const answer = await fetch(base + page);
+    expect(answer.status, page).toBe(200);
+    expect(await answer.text()).not.toMatch(/secret|nobody may see|root/);
+  }
+});
+
+test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $path is refused", async ({ gateway }) => {
+  const body = { create_request: { key: "cw==" }, name: "cw==" };
+  expect(await post(gateway[0]!, JSON.stringify(body))).toMatch(/user name is empty/);
+});
+
+// --- every request, also malformed ---
+
+/**
+ * The strangers go on for this long, instead of one round: `QUORATE_STRANGER_SECONDS=3600 npx vitest run
+ * test/unit/server/strangers.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
+ */
+const SECONDS = Number(process.env.QUORATE_STRANGER_SECONDS ?? 0);
+/** How often each request is also sent malformed. */
+const MALFORMED = 2;
+
+/** As it is, as hexadecimal digits, and in base64 wherever it begins in a longer text. */
+function formsOf(secret: Uint8Array): readonly Buffer[] {
+  const inBase64 = [0, 1, 2].map((before) => {
+    const text = Buffer.concat([Buffer.alloc(before), secret]).toString("base64");
+    return text.slice(before === 0 ? 0 : before + 1, -4);
+  });
+  return [Buffer.from(secret), ...[Buffer.from(secret).toString("hex"), ...inBase64].map((text) => Buffer.from(text))];
+}
+
+/** What a stranger with this token hears of the secrets, each with the request that told it. */
+async function toldTo(token: string | undefined, chosen?: (kind: string | undefined) => boolean): Promise<string[]> {
+  const secrets: [string, Uint8Array][] = Object.entries(PLANTED).map(([what, text]) => [what, encodeUtf8(text)]);
+  // Each hash of a password begins like this.
+  secrets.push(["hash", encodeUtf8("$2b$10$")], ...drawn.map((one): [string, Uint8Array] => ["signing key", one]));
+  const forms = secrets.flatMap(([what, secret]) => formsOf(secret).map((form) => [what, form] as const));
+  const told = new Set<string>();
+  const heard = (bytes: Uint8Array, asked: string): void => {
+    const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+    for (const [what, form] of forms) if (all.includes(form)) told.add(`${asked}: ${what}`);
+  };
+  using stranger = new Stranger({ url: server.clientUrl!, random: seededRandom(testSeed()), token, heard });
+  const end = performance.now() + SECONDS * 1_000;
+  do await stranger.round(MALFORMED, chosen);
+  while (performance.now() < end);
+  return [...told];
+}
+
+async function tokenOf(name: string): Promise<string> {
+  await using own = inProcessClient({ ...nodeWorld({ dir: "." }), channel: server.channel() });
+  return (await own.request({ kind: "authenticate", name, password: "right" })).result.token;
+}
+
+test(
+  "whoever may read hears the secrets in every way, so the others would too",
+  async () => {
+    const told = await toldTo(await tokenOf("root"), (kind) => kind === "range" || kind === "userList");
+    const ways = ["over a WebSocket", "/etcdserverpb.KV/Range", "/v3/kv/range"];
+    expect(told).toEqual(expect.arrayContaining(ways.flatMap((way) => [`${way}: key`, `${way}: value`])));
+    expect(told).toContain("/v3/auth/user/list: user");
+  },
+  600_000 + SECONDS * 1_000,
+);
+
+test.each([
+  ["without a login", undefined],
+  ["with a wrong token", `1.1.${Number.MAX_SAFE_INTEGER}.${"0".repeat(64)}`],
+])(
+  "a caller %s hears nothing, and costs no entry of the log",
+  async (_, token) => {
+    const before = server.status().applied;
+    expect(await toldTo(token)).toEqual([]);
+    expect(server.status().applied).toBe(before);
+  },
+  600_000 + SECONDS * 1_000,
+);
+
+test(
+  "a user without a role hears nothing, and changes no key and no user",
+  async () => {
+    const token = await tokenOf("powerless");
+    const before = server.status().applied;
+    /** Any user may take a lease, for example, and a lease is an entry. */
+    const isOpen = (kind: string | undefined): boolean =>
+      kind !== undefined && (needsOf(kind) === "login" || /^lease/.test(kind));
+    expect(await toldTo(token, (kind) => !isOpen(kind))).toEqual([]);
+    expect(server.status().applied).toBe(before);
+    const state = async (): Promise<unknown> => {
+      const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) } as const;
+      const answers = [await server.handle(all, { timeoutMs: 5_000 })];
+      answers.push(await server.handle({ kind: "authStatus" }, { timeoutMs: 5_000 }));
+      return answers.map(({ result }) => result);
+    };
+    const kept = await state();
+    expect(await toldTo(token, isOpen)).toEqual([]);
+    expect(await state()).toEqual(kept);
+  },
+  600_000 + SECONDS * 1_000,
+);

@@ -1,0 +1,331 @@
+/** Limits on the work that callers cause before they log in (docs/reference/limits.md). Their memory is in client-memory.test.ts. */
+import { once } from "node:events";
+import { IncomingMessage } from "node:http";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { deferred } from "../../../src/base/deferred.ts";
+import { decodeError, encodeClientHello, encodeRequest } from "../../../src/protocol/codec.ts";
+import { NOBODY } from "../../../src/protocol/identity.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import { Replica } from "../../../src/replica/replica.ts";
+import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
+import { Host } from "../../../src/testing/world.ts";
+import { ANSWER_HEADER, FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../../src/transport/client-wire.ts";
+import { decodeFrame } from "../../../src/transport/frame.ts";
+import { type HttpExchange, serveReads } from "../../../src/transport/http-exchange.ts";
+import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import { TlsAcceptor } from "../../../src/transport/node/tls.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
+import { outcome } from "../../support/failure.ts";
+import { requestIn } from "../../support/memory-exchange.ts";
+import { openNode } from "../../support/node.ts";
+import { testSeed } from "../../support/seed.ts";
+import { Story } from "../../support/story.ts";
+import { enableUsers, PASSWORD } from "../../support/users.ts";
+
+async function withUsers(nodes: number) {
+  const story = await new Story(testSeed(), { nodes }).ready();
+  await story.settle(enableUsers(await story.settle(story.cluster.client("root"))));
+  await story.world.runFor(1_000);
+  const server = story.cluster.server("n1")!;
+  const send = (request: Request, remote?: string): Promise<string> =>
+    outcome(server.handle(request, { timeoutMs: 60_000, remote }, NOBODY));
+  return { story, server, send };
+}
+
+test("at most 256 unauthenticated requests wait for the leader, and other callers still read", async () => {
+  const { story, server, send } = await withUsers(3);
+  const status = { kind: "authStatus" } as const;
+  const unauthenticated = Array.from({ length: 257 }, () => send(status));
+  const authenticated = outcome(server.handle(status, { timeoutMs: 60_000 }));
+  expect(await story.settle(Promise.all(unauthenticated))).toEqual([...Array(256).fill("done"), "TOO_MANY_REQUESTS"]);
+  expect([await story.settle(authenticated), await story.settle(send(status))]).toEqual(["done", "done"]);
+});
+
+test("a watch stream whose checks are rejected handles one waiting request in each turn", async () => {
+  const { story, server, send } = await withUsers(3);
+  const reads = Array.from({ length: 256 }, () => send({ kind: "authStatus" }));
+  const responses: boolean[] = [];
+  const watch = server.watch(
+    { writable: true, send: ({ canceled }) => void responses.push(canceled), ended() {} },
+    {},
+    NOBODY,
+  );
+  for (let i = 0; i < 3; i++) watch.request({ kind: "create", key: Uint8Array.of(1) });
+  // This runs all microtasks, but no turn of the simulated event loop.
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(responses.length).toBeLessThanOrEqual(1);
+  await story.settle(Promise.all(reads));
+  await story.world.runFor(1_000);
+  expect(responses).toEqual([true, true, true]);
+});
+
+test("a JSON Web Token with a wrong signature is verified once, however many requests use it", async () => {
+  const readJwt = vi.fn(() => undefined);
+  const { boot } = Host.prototype;
+  const booting = vi.spyOn(Host.prototype, "boot").mockImplementation(function (this: Host, log) {
+    return { ...boot.call(this, log), readJwt };
+  });
+  onTestFinished(() => booting.mockRestore());
+  const { story, server } = await withUsers(1);
+  // Over HTTP/2, each call has an identity of its own.
+  const [first, second] = [{ token: "a.b.c" }, { token: "a.b.c" }];
+  const calls = [first, first, second].map((identity) =>
+    outcome(server.handle({ kind: "range", key: Uint8Array.of(1) }, { timeoutMs: 60_000 }, identity)),
+  );
+  expect(await story.settle(Promise.all(calls))).toEqual(Array(3).fill("UNAUTHENTICATED"));
+  expect(readJwt).toHaveBeenCalledTimes(1);
+});
+
+test("all addresses together get 48 password checks, and an administrator can still add a user", async () => {
+  const { story, server, send } = await withUsers(1);
+  const login = (password: string, host: number): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
+  const logins = Array.from({ length: 49 }, (_, i) => login(`wrong ${i}`, i));
+  const added = outcome(server.handle({ kind: "userAdd", name: "new", password: PASSWORD }, { timeoutMs: 60_000 }));
+  expect(await story.settle(Promise.all(logins))).toEqual([...Array(48).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
+  expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
+});
+
+test("at most 1,024 logins wait for one password check", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (): Promise<string> => send({ kind: "authenticate", name: "root", password: PASSWORD }, "10.0.0.1:1");
+  const logins = Array.from({ length: 1_025 }, login);
+  expect(await story.settle(Promise.all(logins))).toEqual([...Array(1_024).fill("done"), "TOO_MANY_REQUESTS"]);
+  expect(await story.settle(login())).toBe("done");
+});
+
+test("an address without a free password check is rejected whatever its password", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (password: string): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, "10.0.0.1:1");
+  expect(await story.settle(login(PASSWORD))).toBe("done");
+  const inFlight = Array.from({ length: 16 }, (_, i) => login(`wrong ${i}`));
+  const over = [login("wrong"), login(PASSWORD)];
+  expect(await story.settle(Promise.all(over))).toEqual(["TOO_MANY_REQUESTS", "TOO_MANY_REQUESTS"]);
+  await story.settle(Promise.all(inFlight));
+  expect(await story.settle(login(PASSWORD))).toBe("done");
+});
+
+test("requests for /metrics that come close together share one page", async () => {
+  const story = await new Story(testSeed(), { nodes: 1 }).ready();
+  const server = story.cluster.server("n1")!;
+  const pages = vi.spyOn(server, "metricsPage");
+  const scrape = async (): Promise<number> => {
+    const call = await requestIn(story.world, "scraper", server.clientUrl!, {
+      ...{ method: "GET", path: "/metrics", headers: {} },
+    });
+    call.end();
+    return new Promise((resolve) => {
+      call.onHead = resolve;
+    });
+  };
+  const begunAt = story.now;
+  expect(await story.settle(Promise.all(Array.from({ length: 40 }, scrape)))).toEqual(Array(40).fill(200));
+  const made = pages.mock.calls.length;
+  expect(made).toBeLessThanOrEqual(1 + (story.now - begunAt) / 20);
+  // A later request never gets an old page.
+  expect(await story.settle(scrape())).toBe(200);
+  expect(pages).toHaveBeenCalledTimes(made + 1);
+});
+
+test("at most four TLS handshakes begin in one turn of the event loop, and the others follow", async () => {
+  const certificates = await CertificateFolder.make();
+  onTestFinished(() => certificates.remove());
+  const listener = await secureNetwork(certificates.member).listen({
+    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+  });
+  onTestFinished(() => listener.close());
+  const dial = async (): Promise<Socket> => {
+    const socket = connect(Number(new URL(listener.url).port), "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    await once(socket, "connect");
+    return socket;
+  };
+  const handshake = (socket: Socket): Promise<unknown> =>
+    once(
+      connectTls({ socket, rejectUnauthorized: false }).on("error", () => {}),
+      "secureConnect",
+    );
+  const sockets = await Promise.all(Array.from({ length: 9 }, dial));
+  // The listener accepts sockets in order. So after this handshake, it has accepted all of them.
+  await handshake(await dial());
+
+  const opened = vi.spyOn(TlsAcceptor.prototype, "open");
+  onTestFinished(() => opened.mockRestore());
+  const perTurn: number[] = [];
+  let turn = setImmediate(function count() {
+    perTurn.push(opened.mock.calls.length);
+    opened.mockClear();
+    turn = setImmediate(count);
+  });
+  onTestFinished(() => clearImmediate(turn));
+  await Promise.all(sockets.map(handshake));
+  const begun = [...perTurn, opened.mock.calls.length];
+  expect(begun.reduce((sum, count) => sum + count, 0)).toBe(9);
+  expect(Math.max(...begun)).toBeLessThanOrEqual(4);
+});
+
+/** Sends the requests in one frame, without a login. Returns the codes of their errors. */
+async function errorsOfFrame(requests: readonly Request[]): Promise<string[]> {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const connection = await new WebSocketNetwork().dial(node.clientUrl!, { maxFrameBytes: 1 << 20, timeoutMs: 30_000 });
+  onTestFinished(() => connection.close("the test is over"));
+  const [hello, calls] = [new FrameWriter(64), new FrameWriter(64)];
+  hello.plain(FROM_CLIENT.hello, encodeClientHello());
+  await new Promise((resolve) => {
+    connection.onFrame = resolve;
+    connection.send(hello.finish());
+  });
+  const codes: string[] = [];
+  connection.onFrame = (frame) =>
+    decodeFrame(frame, (message) => {
+      if (message[0] === FROM_SERVER.error) codes.push(decodeError(message, ANSWER_HEADER).code);
+    });
+  for (const [i, request] of requests.entries()) calls.call(i, 30_000, false, undefined, encodeRequest(request));
+  connection.send(calls.finish());
+  await expect.poll(() => codes.length, { timeout: 30_000 }).toBe(requests.length);
+  return codes.sort();
+}
+
+const PUT = { kind: "put", key: Uint8Array.of(1), value: new Uint8Array(8_000) } as const;
+
+test("at most 64 KiB of an unauthenticated frame are decoded", async () => {
+  expect(await errorsOfFrame(Array(9).fill(PUT))).toEqual(["TOO_MANY_REQUESTS", ...Array(8).fill("UNAUTHENTICATED")]);
+});
+
+test("an unauthenticated request does not keep its frame in memory", async () => {
+  const answer = vi.spyOn(Dispatcher.prototype, "answer");
+  onTestFinished(() => answer.mockRestore());
+  await errorsOfFrame([PUT, { kind: "authenticate", name: "root", password: "wrong" }]);
+  const [, { encoded }] = answer.mock.calls.findLast(([{ kind }]) => kind === "authenticate")!;
+  expect(encoded!.buffer.byteLength).toBeLessThan(100);
+});
+
+/** Connects to a new listener that passes its requests to `onRequest`. */
+async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<Socket> {
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest },
+  });
+  const socket = connect(Number(new URL(listener.url).port), "127.0.0.1").on("error", () => {});
+  onTestFinished(() => {
+    socket.destroy();
+    return listener.close();
+  });
+  return socket;
+}
+
+const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n";
+
+test.for([
+  ["an unknown expectation", `${GET}Expect: other\r\n\r\n`, 417],
+  ["no host", "GET / HTTP/1.1\r\n\r\n", 400],
+] as const)("a request with %s is rejected, and counts as a pipelined request", async ([, request, status]) => {
+  const alone = await httpSocket(() => {});
+  alone.write(request);
+  expect(String(await once(alone, "data"))).toContain(`HTTP/1.1 ${status} `);
+  const pipelined = await httpSocket(() => {});
+  pipelined.resume().write(`${GET}\r\n`.repeat(128) + request);
+  await expect.poll(() => pipelined.destroyed, { timeout: 5_000 }).toBe(true);
+});
+
+test("an upgrade behind a request without a response closes the connection", async () => {
+  const socket = await httpSocket(() => {});
+  const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
+  socket.resume().write(`${GET}\r\n${GET}Connection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n`);
+  await expect.poll(() => socket.destroyed, { timeout: 5_000 }).toBe(true);
+  expect(socket.bytesRead).toBe(0);
+});
+
+test("the trailers of a request are dropped while its response waits", async () => {
+  const emit = vi.spyOn(IncomingMessage.prototype, "emit");
+  onTestFinished(() => emit.mockRestore());
+  let hasEnded = false;
+  const socket = await httpSocket((exchange) => {
+    exchange.onEnd = () => void (hasEnded = true);
+  });
+  socket.write(`${GET}Transfer-Encoding: chunked\r\n\r\n0\r\nName: value\r\n\r\n`);
+  await expect.poll(() => hasEnded, { timeout: 30_000 }).toBe(true);
+  expect(emit.mock.contexts.at(-1)).toMatchObject({ rawTrailers: [] });
+});
+
+test("the body of a request for a page is dropped while the page is not ready", async () => {
+  let hasEnded = false;
+  const socket = await httpSocket((exchange) => {
+    serveReads(exchange, () => new Promise(() => {}));
+    exchange.onEnd = () => void (hasEnded = true);
+  });
+  // More than the window of an exchange.
+  const body = "a".repeat(1_200_000);
+  socket.write(`${GET}Content-Length: ${body.length}\r\n\r\n${body}`);
+  await expect.poll(() => hasEnded, { timeout: 5_000 }).toBe(true);
+});
+
+test("the requests in flight of one address get an eighth of the unauthenticated share", () => {
+  const budget = new MemoryBudget(16 * 8_000, () => true);
+  const open = (address: string) => budget.open(() => {}, address);
+  const first = open("10.0.0.1");
+  first.hold(999);
+  expect(first.hasRoom(1)).toBe(true);
+  first.hold(1);
+  first.close();
+  const [second, other] = [open("10.0.0.1"), open("10.0.0.2")];
+  expect([second.hasRoom(1), other.hasRoom(1)]).toEqual([false, true]);
+  first.hold(-1_000);
+  expect(second.hasRoom(1)).toBe(true);
+  // The requests of a connection that has logged in do not count.
+  second.hold(1_000);
+  second.authenticate();
+  expect([second.hasRoom(1), open("10.0.0.1").hasRoom(1)]).toEqual([true, true]);
+});
+
+function http2Session(url: string) {
+  const session = connectHttp2(httpUrl(url)).on("error", () => {});
+  onTestFinished(() => void session.destroy());
+  return session;
+}
+
+test("requests whose bodies end together are admitted one by one", async () => {
+  // The requests in flight of one address may take 16 KiB, and each of these takes 11 KiB.
+  const node = await openNode({ maxClientMemoryBytes: 2 << 20 });
+  await enableUsers(node.client());
+  const leader = deferred<void>();
+  const reads = vi.spyOn(Replica.prototype, "linearizable").mockReturnValue(leader.promise);
+  onTestFinished(() => reads.mockRestore());
+  const session = http2Session(node.clientUrl!);
+  const calls = [0, 1, 2].map(() => session.request({ ":method": "POST", ":path": "/v3/kv/put" }));
+  const statuses = calls.map(async (call) => (await once(call, "response"))[0][":status"]);
+  const body = JSON.stringify({ key: "YQ==" }).padEnd(5_000);
+  await Promise.all(calls.map((call) => new Promise((resolve) => call.write(body, resolve))));
+  await new Promise((resolve) => session.ping(resolve));
+  for (const call of calls) call.end();
+  expect(await Promise.race(statuses)).toBe(429);
+  leader.resolve();
+  expect((await Promise.all(statuses)).sort()).toEqual([400, 400, 429]);
+});
+
+test("the error for an unknown gRPC method quotes 128 characters of the path", async () => {
+  const session = http2Session((await openNode()).clientUrl!);
+  const call = session.request({
+    ":method": "POST",
+    ":path": `/${"a".repeat(128)}`,
+    "content-type": "application/grpc",
+  });
+  const [headers] = await once(call.end(), "response");
+  expect(headers["grpc-message"]).toBe(`unknown service ${"a".repeat(127)}`);
+});
+
+test("a long version of a client does not become a label in /metrics", async () => {
+  const url = httpUrl((await openNode()).clientUrl!);
+  for (const version of ["3.999", "3.1000"]) {
+    const headers = { "grpc-metadata-client-api-version": version };
+    await (await fetch(`${url}/v3/auth/status`, { method: "POST", headers })).text();
+  }
+  const page = await (await fetch(`${url}/metrics`)).text();
+  expect([page.includes('version="3.999"'), page.includes('version="3.1000"')]).toEqual([true, false]);
+});

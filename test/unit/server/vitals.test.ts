@@ -1,0 +1,77 @@
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { named } from "../../../src/health/stats.ts";
+import type { VitalsResult } from "../../../src/protocol/responses.ts";
+import { Ring } from "../../../src/server/metrics/stats.ts";
+import { Cluster } from "../../support/scrapes.ts";
+
+describe("the vitals of a cluster", () => {
+  const cluster = new Cluster();
+  const { world } = cluster;
+
+  beforeAll(() => cluster.open({}));
+  afterAll(() => {
+    for (const name of [...cluster.servers.keys()]) cluster.kill(name);
+  });
+
+  async function ask(name: string, pastMs?: number) {
+    const server = cluster.servers.get(name)!;
+    const { result } = await world.settle(server.handle({ kind: "vitals", pastMs }, { timeoutMs: 5_000 }));
+    return named(result as VitalsResult);
+  }
+
+  test("come from all members, whichever is asked", async () => {
+    cluster.put("a");
+    await world.runFor(1_000);
+    for (const name of ["n1", "n2", "n3"]) {
+      const members = await ask(name);
+      expect(members.map(({ member }) => member.name).sort()).toEqual(["n1", "n2", "n3"]);
+      expect(members).toMatchObject(Array(3).fill({ now: { revision: 2, keys: 1, hasLeader: 1 }, samples: [] }));
+      const leader = members.find(({ now }) => now?.isLeader === 1)!;
+      expect(leader.member.name).toBe(cluster.leader);
+      expect(leader.peers).toMatchObject(Array(2).fill({ isConnected: true, index: leader.now!.lastIndex }));
+      for (const { clockAheadMs } of members) expect(Math.abs(clockAheadMs)).toBeLessThan(1_000);
+    }
+  });
+
+  test("remember what was", async () => {
+    await world.runFor(60_000);
+    for (const { samples } of await ask("n1", 30_000)) {
+      expect(samples).toMatchObject(Array(3).fill({ revision: 2, keys: 1, peersConnected: 2 }));
+      expect(samples[2]!.time - samples[0]!.time).toBe(20_000);
+    }
+  });
+
+  test("have a line for a member that does not answer, within about a second", async () => {
+    const gone = ["n2", "n3"].find((name) => name !== cluster.leader)!;
+    cluster.kill(gone);
+    const begunAt = world.clock.now();
+    const members = await ask("n1");
+    expect(world.clock.now() - begunAt).toBeLessThan(1_500);
+    expect(members.filter(({ error }) => error !== undefined)).toMatchObject([
+      { member: { name: gone }, now: undefined },
+    ]);
+  });
+});
+
+test("a network disk without an end does not keep a member from answering", async () => {
+  const cluster = new Cluster();
+  await cluster.open({ process: { diskBytes: 2 ** 63, diskFreeBytes: 2 ** 63 } });
+  const answering = cluster.servers.get("n1")!.handle({ kind: "vitals" }, { timeoutMs: 5_000 });
+  const { result } = await cluster.world.settle(answering);
+  for (const name of [...cluster.servers.keys()]) cluster.kill(name);
+  const members = named(result as VitalsResult);
+  expect(members.map(({ error }) => error)).toEqual([undefined, undefined, undefined]);
+  for (const { now } of members) expect(now!.diskBytes).toBeGreaterThan(8e15);
+});
+
+test("the ring keeps an hour, and no more", () => {
+  const ring = new Ring();
+  expect(ring.newest(5)).toEqual([]);
+  for (let i = 1; i <= 1_000; i++) ring.add([i, -i]);
+  const all = ring.newest(Infinity);
+  expect(all.map(([time]) => time)).toEqual(Array.from({ length: 360 }, (_, i) => 641 + i));
+  expect(ring.newest(2)).toEqual([
+    [999, -999],
+    [1_000, -1_000],
+  ]);
+});

@@ -1,0 +1,164 @@
+/** Rights at the place of a write in the log, where each member checks them anew. */
+import { describe, expect, test, vi } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
+import type { OperationId } from "../../../src/protocol/channel.ts";
+import { NOBODY, THE_MEMBER } from "../../../src/protocol/identity.ts";
+import type { PermissionType } from "../../../src/protocol/permission.ts";
+import type { Request, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
+import type { Command, UsersCommand } from "../../../src/state-machine/command.ts";
+import { bytes, Member, PLAIN } from "../../support/state.ts";
+
+/** A member with users on: `ann` may read and write the keys that begin with `a`, `ben` those with `b`. */
+class Cluster extends Member {
+  readonly ann: number;
+  readonly ben: number;
+
+  constructor() {
+    super();
+    const commands: readonly UsersCommand[] = [
+      ...["root", "ann", "ben"].map((name) => ({ kind: "userAdd", name, hash: "" }) as const),
+      ...["a", "b"].map((name) => ({ kind: "roleAdd", name }) as const),
+      { kind: "userGrantRole", name: "root", role: "root" },
+      { kind: "userGrantRole", name: "ann", role: "a" },
+      { kind: "userGrantRole", name: "ben", role: "b" },
+      { kind: "authEnable", signingKey: bytes("key") },
+    ];
+    for (const command of commands) this.by(NOBODY, command);
+    this.grant("a", "readwrite", "a");
+    this.grant("b", "readwrite", "b");
+    this.ann = this.machine.users.user("ann")!.number;
+    this.ben = this.machine.users.user("ben")!.number;
+  }
+
+  grant(name: string, type: PermissionType, prefix: string): void {
+    const rangeEnd = bytes(String.fromCharCode(prefix.charCodeAt(0) + 1));
+    const permission = { type, key: bytes(prefix), rangeEnd };
+    this.by(THE_MEMBER, { kind: "roleGrantPermission", name, permission });
+  }
+
+  /** What becomes of the command: OK, or the code of the refusal. */
+  by(user: number, command: Command, operation: OperationId = PLAIN): string {
+    const { outcome } = this.apply(command, 1_000, () => {}, true, { ...operation, user });
+    if (outcome.ok) return "OK";
+    if (StoreError.is(outcome.error)) return outcome.error.code;
+    throw outcome.error;
+  }
+}
+
+const put = (key: string, more: object = {}) => ({ kind: "put", key: bytes(key), value: bytes("x"), ...more }) as const;
+
+test("a write is checked by the users of its place in the log", () => {
+  const cluster = new Cluster();
+  expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
+  expect(cluster.by(cluster.ben, put("a1"))).toBe("PERMISSION_DENIED");
+  expect(cluster.by(NOBODY, put("a1"))).toBe("UNAUTHENTICATED");
+  cluster.by(THE_MEMBER, { kind: "userRevokeRole", name: "ann", role: "a" });
+  expect(cluster.by(cluster.ann, put("a1"))).toBe("PERMISSION_DENIED");
+  expect(cluster.machine.revision).toBe(2);
+});
+
+test("a user that is made again under the same name is another one", () => {
+  const cluster = new Cluster();
+  cluster.by(THE_MEMBER, { kind: "userDelete", name: "ann" });
+  cluster.by(THE_MEMBER, { kind: "userAdd", name: "ann", hash: "" });
+  cluster.by(THE_MEMBER, { kind: "userGrantRole", name: "ann", role: "a" });
+  expect(cluster.by(cluster.ann, put("a1"))).toBe("UNAUTHENTICATED");
+});
+
+test("the end of a role leaves the same state hash on members that have restarted", () => {
+  const [steady, restarted] = [new Cluster(), new Cluster()];
+  for (const cluster of [steady, restarted]) {
+    cluster.by(THE_MEMBER, { kind: "userGrantRole", name: "root", role: "a" });
+    if (cluster === restarted) cluster.reload();
+    cluster.by(THE_MEMBER, { kind: "roleDelete", name: "a" });
+  }
+  expect(restarted.machine.stateHash).toBe(steady.machine.stateHash);
+});
+
+describe("a request needs the right to", () => {
+  const own = put("a1");
+  const foreign = put("b1");
+  const look = { kind: "range", key: bytes("b1") } as const;
+  const txn = { kind: "txn", compare: [], success: [own], failure: [own] } as const;
+  const compare = [{ key: bytes("b1"), result: "equal", target: "version", version: 0 }] as const;
+  test.each<[string, Request]>([
+    ["what the taken branch does", { ...txn, success: [foreign] }],
+    ["what the other branch does", { ...txn, failure: [foreign] }],
+    ["what a nested transaction does", { ...txn, failure: [{ ...txn, failure: [look] }] }],
+    ["what is compared", { ...txn, compare }],
+    ["all keys of a range", { kind: "deleteRange", key: bytes("a"), rangeEnd: bytes("b1") }],
+    ["the keys on the lease", put("a1", { lease: leaseId(7) })],
+    ["the keys on a lease that is revoked", { kind: "leaseRevoke", id: leaseId(7) }],
+    ["read what was there before", put("b1", { prevKv: true })],
+  ])("%s", (_, request) => {
+    const cluster = new Cluster();
+    cluster.by(cluster.ben, { kind: "leaseGrant", id: leaseId(7), ttl: 60 });
+    cluster.by(cluster.ben, put("b1", { lease: leaseId(7) }));
+    expect(cluster.machine.access.refusal(cluster.ann, own)).toBeUndefined();
+    cluster.grant("a", "write", "b");
+    if (!("prevKv" in request))
+      cluster.by(THE_MEMBER, { kind: "roleRevokePermission", name: "a", key: bytes("b"), rangeEnd: bytes("c") });
+    expect(cluster.machine.access.refusal(cluster.ann, request)).toMatchObject({ code: "PERMISSION_DENIED" });
+  });
+});
+
+describe("a write that is repeated", () => {
+  const once = (clientId: number): OperationId => ({ clientId, sequence: 1, lowestUnacknowledged: 1 });
+  const registered = (cluster: Cluster, user: number): number => {
+    cluster.by(user, { kind: "clientRegister" });
+    return cluster.machine.applied.index;
+  };
+
+  test("is answered to the user that sent it, and to nobody else", () => {
+    const cluster = new Cluster();
+    const client = registered(cluster, cluster.ann);
+    cluster.by(cluster.ann, put("a1", { prevKv: true }), once(client));
+    expect(cluster.by(cluster.ann, put("a1", { prevKv: true }), once(client))).toBe("OK");
+    expect(cluster.machine.revision).toBe(2);
+    // He guesses the number of her client, and asks for something that he may do.
+    expect(cluster.by(cluster.ben, put("b1"), once(client))).toBe("CLIENT_EXPIRED");
+  });
+
+  test("is answered though another user has claimed to confirm all writes of the client", () => {
+    const cluster = new Cluster();
+    const client = registered(cluster, cluster.ann);
+    cluster.by(cluster.ann, put("a1"), once(client));
+    const theft = { clientId: client, sequence: 1_000, lowestUnacknowledged: 1_000 };
+    expect(cluster.by(cluster.ben, put("b1"), theft)).toBe("CLIENT_EXPIRED");
+    expect(cluster.by(cluster.ann, put("a1"), once(client))).toBe("OK");
+    expect(cluster.machine.revision).toBe(2);
+  });
+
+  test("is carried out once its user has the right: the refusal is not kept", () => {
+    const cluster = new Cluster();
+    const client = registered(cluster, cluster.ann);
+    expect(cluster.by(cluster.ann, put("b1"), once(client))).toBe("PERMISSION_DENIED");
+    cluster.grant("a", "readwrite", "b");
+    expect(cluster.by(cluster.ann, put("b1"), once(client))).toBe("OK");
+  });
+});
+
+test("a restart keeps users, rights and the switch", () => {
+  const cluster = new Cluster();
+  const before = cluster.machine.stateHash;
+  cluster.reload();
+  expect(cluster.machine.stateHash).toBe(before);
+  expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
+  expect(cluster.by(cluster.ann, put("b1"))).toBe("PERMISSION_DENIED");
+  expect(cluster.by(NOBODY, put("a1"))).toBe("UNAUTHENTICATED");
+});
+
+test("a transaction checks each lease once, because that visits all keys on the lease", () => {
+  const cluster = new Cluster();
+  const [own, other] = [leaseId(1), leaseId(2)];
+  for (const id of [own, other]) cluster.by(cluster.ben, { kind: "leaseGrant", id, ttl: 60 });
+  cluster.by(cluster.ben, put("b", { lease: other }));
+  const checks = vi.spyOn(cluster.machine.access.rights(cluster.ann)!, "useLease");
+  const txn = (...success: RequestOp[]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
+  const [first, second] = [put("a1", { lease: own }), put("a2", { lease: own })];
+  expect(cluster.by(cluster.ann, txn(first, txn(second)))).toBe("OK");
+  expect(checks).toHaveBeenCalledTimes(1);
+  expect(cluster.by(cluster.ann, txn(first, put("b2", { lease: own })))).toBe("PERMISSION_DENIED");
+  expect(cluster.by(cluster.ann, txn(first, put("a3", { lease: other })))).toBe("PERMISSION_DENIED");
+});

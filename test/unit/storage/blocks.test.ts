@@ -1,0 +1,169 @@
+import fc from "fast-check";
+import { describe, expect, test } from "vitest";
+import { encodeUtf8, get32, toHex } from "../../../src/base/bytes.ts";
+import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
+import { Blocks, Packer, recordIn, Unpacker } from "../../../src/storage/blocks.ts";
+import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
+import { openRecord, RECORD_CRC_BYTES, roomyRecord, sealRecord } from "../../../src/storage/state-record.ts";
+import { FastClock } from "../../support/clock.ts";
+import { FROZEN } from "../../support/frozen.ts";
+import { seededRandom } from "../../support/random.ts";
+import { testSeed } from "../../support/seed.ts";
+import { at, checksum, payloadIn, revisionKey, writeRevision } from "../../support/storage.ts";
+
+const seed = testSeed();
+type Stored = readonly [key: Uint8Array, stored: Uint8Array];
+
+function pack(revisions: readonly (readonly [main: number, sub: number, payload: Uint8Array])[]) {
+  const records: Stored[] = [];
+  const packer = new Packer(checksum, (key, stored) => records.push([key.slice(), stored.slice()]));
+  for (const [main, sub, payload] of revisions) packer.add(main, sub, roomyRecord(payload));
+  packer.end();
+  return { records, blocks: packer.blocks };
+}
+
+describe("blocks of revisions", () => {
+  test("golden bytes: by main revision, by sub revision, few, and one that was dropped", () => {
+    const one = Uint8Array.of(0xa1);
+    const { records, blocks } = pack([
+      ...[5, 6, 7, 8].map((main) => [main, 0, Uint8Array.of(main)] as const),
+      ...[1, 2, 3, 4].map((sub) => [8, sub, Uint8Array.of(0xb0 + sub)] as const),
+      [10, 0, one],
+      [11, 0, new Uint8Array(0)],
+    ]);
+    expect(
+      records.map(([key]) => toHex(key)),
+      FROZEN,
+    ).toEqual([
+      "0100000000000000050000000001",
+      "0100000000000000080000000102",
+      "01000000000000000a00000000",
+      "01000000000000000b00000000",
+    ]);
+    expect(
+      records.map(([, stored]) => toHex(stored.subarray(RECORD_CRC_BYTES))),
+      FROZEN,
+    ).toEqual([
+      "00000001050000000106" + "00000001070000000108",
+      "00000001b100000001b2" + "00000001b300000001b4",
+      "a1",
+      "",
+    ]);
+    expect(records[2]).toEqual([revisionKey(10), sealRecord(revisionKey(10), one, checksum)]);
+    const run = blocks[0]!;
+    run.drop(2, 18);
+    expect([toHex(run.noteKey), toHex(run.note.subarray(RECORD_CRC_BYTES))]).toEqual([
+      "0000000000000000050000000001",
+      "04",
+    ]);
+    expect(toHex(run.rewritten(records[0]![1]).subarray(RECORD_CRC_BYTES))).toBe(
+      "00000001050000000106" + "ffffffff" + "0000000108",
+    );
+  });
+
+  test(`what is packed is found and told again, but for what was dropped (seed ${seed})`, () => {
+    const step = fc.tuple(
+      fc.constantFrom(1, 1, 1, 1, 2),
+      fc.constantFrom(1, 1, 1, 1, 1, 4),
+      fc.constantFrom(9, 40, 300, 3_000),
+    );
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 120 }), fc.infiniteStream(fc.boolean()), (steps, drops) => {
+        const revisions: (readonly [number, number, Uint8Array])[] = [];
+        let main = 2 ** 32 - 50;
+        for (const [gap, subs, bytes] of steps) {
+          main += gap;
+          for (let sub = 0; sub < subs; sub++) revisions.push([main, sub, encodeUtf8(`${main}.${sub}`.padEnd(bytes))]);
+        }
+        const { records, blocks } = pack(revisions);
+        const stored = new Map(records.map(([key, value]) => [toHex(key), value]));
+        for (const [key, value] of records) expect(openRecord(key, value, checksum)).toBeDefined();
+        const directory = new Blocks();
+        directory.change(blocks, new Set());
+        const living: string[] = [];
+        const isInBlock = (name: string): boolean => {
+          const [at, sub] = name.split(".").map(Number);
+          return directory.find(at!, sub!) !== undefined;
+        };
+        for (const [at, sub, payload] of revisions) {
+          const run = directory.find(at, sub);
+          if (run === undefined) {
+            expect(openRecord(revisionKey(at, sub), stored.get(toHex(revisionKey(at, sub)))!, checksum)).toEqual(
+              payload,
+            );
+            living.push(`${at}.${sub}`);
+            continue;
+          }
+          const place = run.placeOf(at, sub);
+          expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
+          if (drops.next().value) run.drop(place, payload.length + 17);
+          else living.push(`${at}.${sub}`);
+        }
+        for (const [at, sub] of [
+          [main + 1, 0],
+          [2 ** 32 - 50, 0],
+          [main, 4],
+        ] as const)
+          expect(directory.find(at, sub)).toBeUndefined();
+
+        const notes = blocks.filter((run) => run.living < run.count).map((run): Stored => [run.noteKey, run.note]);
+        const unpacker = new Unpacker();
+        const told: string[] = [];
+        for (const [key, value] of [...notes, ...records]) {
+          const isPacked = unpacker.take(key, value.slice(), (at, sub, record, isDropped) => {
+            expect(Buffer.from(record.subarray(RECORD_CRC_BYTES)).toString().trimEnd()).toBe(`${at}.${sub}`);
+            if (!isDropped) told.push(`${at}.${sub}`);
+          });
+          if (!isPacked) told.push(Buffer.from(value.subarray(RECORD_CRC_BYTES)).toString().trimEnd());
+        }
+        expect(told).toEqual(living);
+        const summary = (list: typeof blocks) =>
+          list.map(({ key, count, living, dead, deadBytes }) => [toHex(key), count, living, dead, deadBytes]);
+        expect(summary(unpacker.blocks)).toEqual(summary(blocks));
+
+        const again = new Unpacker();
+        const left: string[] = [];
+        for (const run of blocks) {
+          const record = run.rewritten(stored.get(toHex(run.key))!);
+          again.take(run.key, record, (at, sub, _record, isDropped) => left.push(`${at}.${sub} ${isDropped}`));
+        }
+        expect(left).toEqual(living.filter((name) => isInBlock(name)).map((name) => `${name} false`));
+        expect(summary(again.blocks)).toEqual(summary(blocks));
+      }),
+      { seed, numRuns: 20 },
+    );
+  });
+
+  test("a state drops the revisions of a run a few at a time, and each restart finds the others", async () => {
+    const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
+    await createState(disk, "state-1", at(1, 1), [], checksum);
+    const living = new Set(Array.from({ length: 100 }, (_, i) => i + 1));
+    for (let index = 2; ; index++) {
+      const state = await StateBackend.open({ disk, generation: 1, checksum });
+      const found: number[] = [];
+      await expect(state.scan((key) => void found.push(get32(key, 5)))).resolves.toBeUndefined();
+      expect(found).toEqual(index === 2 ? [] : [...living]);
+      if (index > 2 && living.size === 0) break;
+      if (index === 2) for (const main of living) writeRevision(state, main, Uint8Array.of(main));
+      else {
+        for (const main of [...living].filter((_, i) => i % 4 === 0)) {
+          state.dropRevision(main, 0, RECORD_CRC_BYTES + 1);
+          living.delete(main);
+        }
+      }
+      await state.flush(at(index, 1));
+      for (const main of living) expect(payloadIn(state.readRevision(main, 0))).toEqual(Uint8Array.of(main));
+      await state.close();
+    }
+  });
+
+  test("a kind of run that a newer version wrote is refused by name", () => {
+    const [[key, stored]] = pack([1, 2, 3, 4].map((main) => [main, 0, Uint8Array.of(main)] as const)).records as [
+      Stored,
+    ];
+    key[13] = 5;
+    expect(() => new Unpacker().take(key, stored, () => {})).toThrow(
+      expect.objectContaining({ code: "FORMAT_TOO_NEW" }),
+    );
+  });
+});

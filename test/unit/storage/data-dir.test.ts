@@ -1,0 +1,156 @@
+/** Creation, identity and refusals of a member's directory, on both disks. */
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { logIndex, term } from "../../../src/base/ids.ts";
+import type { Disk } from "../../../src/platform/disk.ts";
+import {
+  clearCreation,
+  createDataDir,
+  type DataDir,
+  openDataDir,
+  probeDataDir,
+} from "../../../src/storage/data-dir.ts";
+import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
+import { DISKS } from "../../support/disks.ts";
+import { at, batch, checksum, conf, entries, hard, identity } from "../../support/storage.ts";
+
+for (const [name, make] of DISKS) {
+  describe(`a data directory on ${name}`, () => {
+    let disk: Disk;
+    let dir: DataDir | undefined;
+    beforeEach(async () => {
+      disk = make();
+    });
+    afterEach(async () => {
+      await dir?.close();
+      dir = undefined;
+    });
+
+    const create = (): Promise<void> => createDataDir(disk, { identity, conf, checksum });
+    const open = async (): Promise<DataDir> => {
+      dir = await openDataDir(disk, { checksum });
+      return dir;
+    };
+
+    test("is empty before its birth, present after it", async () => {
+      expect(await probeDataDir(disk)).toBe("empty");
+      await create();
+      expect(await probeDataDir(disk)).toBe("present");
+      expect(await disk.list("")).toEqual(["state-1", "tail", "wal"]);
+    });
+
+    test("is born with a base and a seeded state", async () => {
+      const base = { index: logIndex(1), term: term(1) };
+      const seeded = (key: number): Promise<void> =>
+        createDataDir(disk, { identity, conf, base, seed: [[Uint8Array.of(key), encodeUtf8("first")]], checksum });
+      // The backend's own key.
+      await expect(seeded(0x7f)).rejects.toThrow("state");
+      await seeded(7);
+      const { recovered, state } = await open();
+      expect(recovered).toMatchObject({ base: at(1, 1), hardState: hard(1, 1), entries: [] });
+      expect([state.appliedIndex, state.appliedTerm]).toEqual([1, 1]);
+      const found: number[] = [];
+      await state.scan((key) => void found.push(key[0]!));
+      expect(found).toEqual([7]);
+      expect(state.read(Uint8Array.of(7))).toEqual(encodeUtf8("first"));
+    });
+
+    test("is opened once at a time", async () => {
+      await create();
+      await open();
+      await expect(openDataDir(disk, { checksum })).rejects.toMatchObject({ code: "DATA_DIR_IN_USE" });
+      await dir!.close();
+      await dir!.close();
+      await open();
+    });
+
+    test("a failed opening gives the lock back", async () => {
+      await create();
+      await disk.rename("state-1", "elsewhere");
+      await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
+      await disk.rename("elsewhere", "state-1");
+      await open();
+    });
+
+    test("an interrupted birth is cleared away at any of its stages", async () => {
+      for (const stage of ["creating", "state", "tail", "a creation that came to nothing"]) {
+        await create();
+        await disk.rename("wal", "gone");
+        await disk.remove("gone");
+        await disk.makeDirectory("creating");
+        if (stage !== "tail") await disk.remove("tail");
+        if (stage === "creating") await disk.remove("state-1");
+        if (stage.startsWith("a creation")) await disk.makeDirectory("creating/wal.new");
+        expect(await probeDataDir(disk), stage).toBe("empty");
+        await clearCreation(disk);
+        expect(await disk.list("")).toEqual([]);
+      }
+    });
+
+    test("what is left of a member that lost its log is no empty directory", async () => {
+      await create();
+      await disk.remove("wal");
+      expect(await probeDataDir(disk)).toBe("present");
+      await expect(open()).rejects.toMatchObject({ code: "WAL_CORRUPT" });
+      await disk.remove("tail");
+      expect(await probeDataDir(disk)).toBe("present");
+      await disk.rename("state-1", "state-2");
+      // The creation never got as far as a second generation.
+      await disk.makeDirectory("creating");
+      expect(await probeDataDir(disk)).toBe("present");
+    });
+
+    test("says whose it is, and counts its starts", async () => {
+      await create();
+      dir = await openDataDir(disk, { checksum });
+      expect(dir.identity).toEqual({ ...identity, incarnation: 1 });
+    });
+
+    test("leftovers of states that are not live are removed, other files are not", async () => {
+      await create();
+      await (await disk.openDatabase("state-2", { create: true })).close();
+      await (await disk.openDatabase("state-3.part", { create: true })).close();
+      await disk.makeDirectory("state-4.part.new");
+      await disk.makeDirectory("creating");
+      await disk.makeDirectory("mine");
+      const removed: object[] = [];
+      const log = { debug() {}, info: (fields: object) => void removed.push(fields), warn() {}, error() {} };
+      dir = await openDataDir(disk, { checksum, log });
+      expect(await disk.list("")).toEqual(["mine", "state-1", "tail", "wal"]);
+      expect(removed).toEqual([{ name: "state-2", live: "state-1" }]);
+    });
+
+    test("a refusal deletes nothing", async () => {
+      await create();
+      await (await disk.openDatabase("state-2", { create: true })).close();
+      await disk.remove("state-1");
+      await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
+      await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
+      expect(await disk.list("")).toEqual(["state-2", "tail", "wal"]);
+    });
+
+    test("the log names the live state: a switch is one record, and what it replaced is gone at the next start", async () => {
+      await create();
+      const { wal, state } = await open();
+      await wal.append(batch(hard(1, 0), { entries: entries(1, 9, 1) }));
+      await state.flush(at(4, 1));
+      const snapshot = state.snapshot();
+      const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(4, 1), checksum });
+      for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk);
+      await snapshot.close();
+      const next = await receiver.finish();
+      await next.flush(at(30, 2));
+      await wal.append(batch(hard(2, 30), { install: { ...at(30, 2), conf }, entries: entries(31, 32, 2) }), {
+        generation: next.generation,
+      });
+      expect(wal.generation).toBe(2);
+      await next.close();
+      await dir!.close();
+      const again = await open();
+      // N9: the whole old log is gone, above the snapshot's index too.
+      expect(again.recovered).toMatchObject({ base: at(30, 2), entries: entries(31, 32, 2), hardState: hard(2, 30) });
+      expect([again.state.generation, again.state.appliedIndex]).toEqual([2, 30]);
+      expect(await disk.list("")).toEqual(["state-2", "tail", "wal"]);
+    });
+  });
+}

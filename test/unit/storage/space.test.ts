@@ -1,0 +1,98 @@
+/** What dropped revisions take on a real disk, and that it is given back. */
+import { beforeEach, expect, onTestFinished, test } from "vitest";
+import { NodeDisk } from "../../../src/platform/node/disk.ts";
+import { isWasteful, Space } from "../../../src/storage/reclaim.ts";
+import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
+import { RECORD_CRC_BYTES } from "../../../src/storage/state-record.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { at, checksum, revisionKey, writeRevision } from "../../support/storage.ts";
+
+const VALUE_BYTES = 100_000;
+const COUNT = 300;
+const WHOLE = COUNT * VALUE_BYTES;
+const FEW = 8 << 20;
+
+let disk: NodeDisk;
+beforeEach(async () => {
+  const root = temporaryDir();
+  disk = new NodeDisk(root);
+  await createState(disk, "state-1", at(1, 1), [], checksum);
+});
+
+async function open(): Promise<StateBackend> {
+  const state = await StateBackend.open({ disk, generation: 1, checksum });
+  onTestFinished(() => state.close());
+  await state.scan(() => {});
+  return state;
+}
+
+async function write(state: StateBackend, from: number, to: number, index: number): Promise<void> {
+  for (let main = from; main < to; main++) writeRevision(state, main, new Uint8Array(VALUE_BYTES).fill(main));
+  await state.flush(at(index, 1));
+}
+
+async function drop(state: StateBackend, from: number, to: number, index: number): Promise<void> {
+  for (let main = from; main < to; main++) state.dropRevision(main, 0, RECORD_CRC_BYTES + VALUE_BYTES);
+  await state.flush(at(index, 1));
+}
+
+test("dropped revisions leave the disk, those that live stay", async () => {
+  const state = await open();
+  await write(state, 1, COUNT + 1, 2);
+  await drop(state, 1, COUNT - 9, 3);
+  expect(state.droppedBytes).toBeGreaterThan(WHOLE / 2);
+  expect(await state.reclaim()).toBe(true);
+  expect(state.droppedBytes).toBe(0);
+  expect(await state.sizeBytes()).toBeLessThan(FEW);
+  expect(state.readRevision(COUNT, 0)?.length).toBe(RECORD_CRC_BYTES + VALUE_BYTES);
+  await state.close();
+  const again = await open();
+  expect(again.readRevision(COUNT - 9, 0)?.length).toBe(RECORD_CRC_BYTES + VALUE_BYTES);
+});
+
+test("nothing is rewritten while a snapshot is read; afterwards the space is given back", async () => {
+  const state = await open();
+  await write(state, 1, COUNT + 1, 2);
+  const snapshot = state.snapshot();
+  await drop(state, 1, COUNT + 1, 3);
+  expect(await state.reclaim()).toBe(false);
+  expect(await state.sizeBytes()).toBeGreaterThan(WHOLE / 2);
+  await snapshot.close();
+  expect(await state.reclaim()).toBe(true);
+  expect(await state.sizeBytes()).toBeLessThan(FEW);
+});
+
+test("a directory that was left with dropped revisions gives them back after a restart", async () => {
+  const state = await open();
+  await write(state, 1, COUNT + 1, 2);
+  await drop(state, 1, COUNT + 1, 3);
+  await state.close();
+  const again = await open();
+  expect(isWasteful(await again.sizeBytes(), again.recordBytes)).toBe(true);
+  expect(await again.reclaim()).toBe(true);
+  expect(await again.sizeBytes()).toBeLessThan(FEW);
+});
+
+test("revisions that LevelDB compacted while a snapshot still showed them are given back later", async () => {
+  const database = await disk.openDatabase("state-2", { create: true });
+  onTestFinished(() => database.close());
+  const keys = Array.from({ length: 100 }, (_, i) => revisionKey(i + 1));
+  const [first, end] = [revisionKey(0), revisionKey(101)];
+  const value = new Uint8Array(VALUE_BYTES);
+  await database.batch(
+    keys.map((key) => ({ kind: "put", key, value })),
+    { sync: false },
+  );
+  await database.compact(first, end);
+  const snapshot = database.snapshot();
+  await database.batch(
+    keys.map((key) => ({ kind: "del", key })),
+    { sync: false },
+  );
+  await database.compact(first, end);
+  await snapshot.close();
+  await database.compact(first, end);
+  expect(await database.storedBytes(first, end)).toBeGreaterThan(50 * VALUE_BYTES);
+  await new Space().reclaim(database, 101, () => true);
+  expect(await database.storedBytes(first, end)).toBeLessThan(VALUE_BYTES);
+});

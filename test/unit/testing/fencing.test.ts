@@ -1,0 +1,162 @@
+import { describe, expect, test } from "vitest";
+import {
+  type Contention,
+  checkFencing,
+  type Effect,
+  type Tenure,
+  unguardedOverlaps,
+} from "../../../src/testing/checkers/fencing.ts";
+import { broken } from "../../support/verdicts.ts";
+
+const tenure = (holder: string, token: number, from: number, until: number, more: Partial<Tenure> = {}): Tenure => ({
+  ...{ holder, token, from, until, deadline: Infinity, lost: false },
+  ...more,
+});
+const effect = (id: string, token: number, outcome: Effect["outcome"] = "landed"): Effect => ({
+  ...{ id, token, outcome },
+  holder: "a",
+});
+
+/** Two turns, three effects; the first holder was stopped past its deadline while the second began. */
+const GOOD: Contention = {
+  tenures: [tenure("a", 5, 0, 900, { deadline: 300, lost: true }), tenure("b", 7, 400, 700)],
+  effects: [
+    effect("1", 5),
+    effect("2", 5, "refused"),
+    effect("3", 7),
+    effect("4", 7, "unknown"),
+    effect("5", 7, "unknown"),
+  ],
+  landed: [
+    { revision: 10, token: 5, id: "1" },
+    { revision: 12, token: 7, id: "3" },
+    { revision: 13, token: 7, id: "5" },
+  ],
+  pauses: [{ holder: "a", from: 200, until: 900 }],
+};
+
+describe("checkFencing", () => {
+  test("a good history is ok, and the overlap that no lock prevents is counted", () => {
+    expect(broken(checkFencing(GOOD))).toEqual({});
+    expect(unguardedOverlaps(GOOD.tenures)).toBe(1);
+    expect(unguardedOverlaps([tenure("a", 5, 0, 1), tenure("b", 6, 1, 2)])).toBe(0);
+  });
+
+  test("whoever could not give up may hold on with the token that it has", () => {
+    const tenures = [
+      tenure("a", 5, 0, 100, { kept: true }),
+      tenure("a", 5, 200, 300, { kept: true }),
+      tenure("a", 5, 350, 390),
+    ];
+    expect(broken(checkFencing({ ...GOOD, tenures: [...tenures, tenure("b", 7, 400, 700)] }))).toEqual({});
+  });
+
+  const bad: readonly (readonly [string, Partial<Contention>, string, string])[] = [
+    [
+      "an old holder's effect after a new one's",
+      { landed: [GOOD.landed[1]!, { revision: 14, token: 5, id: "1" }, GOOD.landed[2]!] },
+      "no effect of an older token lands late",
+      "effect 1 of token 5 landed at revision 14, after 3 of token 7",
+    ],
+    [
+      "an acknowledged effect that is gone",
+      { landed: GOOD.landed.slice(1) },
+      "effects match their answers",
+      "effect 1 was acknowledged, but did not land",
+    ],
+    [
+      "a refused effect that landed",
+      { landed: [GOOD.landed[0]!, { revision: 11, token: 5, id: "2" }, ...GOOD.landed.slice(1)] },
+      "effects match their answers",
+      "effect 2 was refused, but landed",
+    ],
+    [
+      "an effect that landed twice",
+      { landed: [...GOOD.landed, { revision: 14, token: 7, id: "5" }] },
+      "effects match their answers",
+      "effect 5 landed 2 times",
+    ],
+    [
+      "an effect of nobody",
+      { landed: [...GOOD.landed, { revision: 14, token: 7, id: "9" }] },
+      "effects match their answers",
+      "revision 14 holds effect 9, which nobody asked for",
+    ],
+    [
+      "a token that falls",
+      { tenures: [tenure("a", 7, 0, 100), tenure("b", 5, 200, 300)] },
+      "tokens rise",
+      "b (token 5, 200.0 to 300.0 ms) came after a (token 7",
+    ],
+    [
+      "a token that comes twice",
+      { tenures: [tenure("a", 7, 0, 100), tenure("b", 7, 200, 300)] },
+      "tokens rise",
+      "b (token 7",
+    ],
+    [
+      "a token that its holder has given up and has again",
+      { tenures: [tenure("a", 7, 0, 100), tenure("a", 7, 200, 300)] },
+      "tokens rise",
+      "a (token 7",
+    ],
+    [
+      "another's token, though its holder's giving up came to nothing",
+      { tenures: [tenure("a", 7, 0, 100, { kept: true }), tenure("b", 7, 200, 300)] },
+      "tokens rise",
+      "b (token 7",
+    ],
+    [
+      "a token that its holder has again after another's",
+      {
+        tenures: [tenure("a", 5, 0, 100, { kept: true }), tenure("b", 7, 200, 300), tenure("a", 5, 400, 500)],
+      },
+      "tokens rise",
+      "a (token 5, 400.0 to 500.0 ms) came after b (token 7",
+    ],
+    [
+      "two holders at a time",
+      { tenures: [tenure("a", 5, 0, 500), tenure("b", 7, 400, 700)] },
+      "one holder at a time",
+      "b (token 7, 400.0 to 700.0 ms) began while a (token 5, 0.0 to 500.0 ms) held",
+    ],
+    [
+      "two holders before the deadline of the one that was stopped",
+      { tenures: [tenure("a", 5, 0, 900, { deadline: 450, lost: true }), tenure("b", 7, 400, 700)] },
+      "one holder at a time",
+      "began while a",
+    ],
+    [
+      "a holder that runs and does not learn of its loss",
+      { pauses: [{ holder: "a", from: 310, until: 900 }] },
+      "losses are learned in time",
+      "could know of its loss at 300.0, and knew at 900.0",
+    ],
+    [
+      "a holder that was let go on and learned of its loss later",
+      { pauses: [{ holder: "a", from: 200, until: 880 }] },
+      "losses are learned in time",
+      "could know of its loss at 880.0",
+    ],
+    [
+      "another's stop is no excuse",
+      { pauses: [{ holder: "b", from: 200, until: 900 }] },
+      "losses are learned in time",
+      "could know of its loss at 300.0",
+    ],
+  ];
+  test.each(bad)("%s: violation", (_name, planted, promise, message) => {
+    const found = broken(checkFencing({ ...GOOD, ...planted }));
+    expect(Object.keys(found)).toEqual([promise]);
+    expect(found[promise]).toContain(message);
+  });
+
+  test("pauses that follow each other delay what can be known", () => {
+    const pauses = [
+      { holder: "a", from: 890, until: 900 },
+      { holder: "a", from: 200, until: 890 },
+    ];
+    expect(broken(checkFencing({ ...GOOD, pauses }))).toEqual({});
+    expect(broken(checkFencing({ ...GOOD, pauses: [{ holder: "a", from: 200, until: 895 }], slackMs: 5 }))).toEqual({});
+  });
+});

@@ -1,0 +1,173 @@
+/** HTTP/1.1, HTTP/2 and WebSockets on one port, with real sockets and Node's own clients. */
+import { request as httpRequest } from "node:http";
+import { type ClientHttp2Session, connect } from "node:http2";
+import { type Socket, connect as tcpConnect } from "node:net";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { type HttpExchange, sendAnswer, textAnswer } from "../../../src/transport/http-exchange.ts";
+import type { Listener, ListenOptions } from "../../../src/transport/network.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+
+async function listen(options: Partial<ListenOptions> = {}): Promise<{ listener: Listener; port: number }> {
+  const listener = await new WebSocketNetwork().listen({
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 1 << 20,
+    allowedOrigins: ["https://console.example"],
+    onConnection: () => {},
+    onRequest: (exchange) => {
+      exchange.onEnd = () => sendAnswer(exchange, textAnswer(200, `HTTP/${exchange.request.version}`));
+    },
+    ...options,
+  });
+  onTestFinished(() => listener.close());
+  return { listener, port: Number(new URL(listener.url).port) };
+}
+
+function session(port: number): ClientHttp2Session {
+  const client = connect(`http://127.0.0.1:${port}`);
+  client.on("error", () => {});
+  onTestFinished(() => void client.destroy());
+  return client;
+}
+
+/** Status and body, or what the stream ended with. */
+function ask(client: ClientHttp2Session, headers: Record<string, string> = {}): Promise<string> {
+  return new Promise((resolve) => {
+    const stream = client.request(headers);
+    let answer = "";
+    stream.on("response", ({ ":status": status }) => {
+      answer = `${status} `;
+    });
+    stream.setEncoding("utf8");
+    stream.on("data", (text: string) => {
+      answer += text;
+    });
+    stream.on("end", () => resolve(answer));
+    stream.on("error", ({ message }) => resolve(message));
+  });
+}
+
+/** Everything that comes until the other side ends. */
+async function raw(port: number, text: string): Promise<string> {
+  const socket: Socket = tcpConnect(port, "127.0.0.1");
+  onTestFinished(() => void socket.destroy());
+  socket.write(text);
+  let answer = "";
+  for await (const chunk of socket) answer += String(chunk);
+  return answer;
+}
+
+describe("one port", () => {
+  test("serves HTTP/1.1, HTTP/2 and WebSockets", async () => {
+    const { listener, port } = await listen();
+    expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")).toMatch(/ 200 .*HTTP\/1\.1$/s);
+    expect(await ask(session(port))).toBe("200 HTTP/2");
+    await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 5_000 });
+  });
+
+  test("answers a request that offers HTTP/2 or begins slowly as it is", async () => {
+    const { port } = await listen();
+    const offer = "Connection: Upgrade, HTTP2-Settings, close\r\nUpgrade: h2c\r\nHTTP2-Settings: AAQAAP__\r\n";
+    const socket = tcpConnect(port, "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    // "P" and "PR" may become PRI or PROPFIND.
+    for (const part of [
+      "P",
+      "R",
+      `OPFIND / HTTP/1.1\r\nHost: localhost\r\n${offer}Content-Length: 3\r\n\r\n`,
+      "a",
+      "bc",
+    ]) {
+      await new Promise<void>((resolve) => socket.write(part, () => setImmediate(resolve)));
+    }
+    let answer = "";
+    for await (const chunk of socket) answer += String(chunk);
+    expect(answer).toMatch(/ 200 .*HTTP\/1\.1$/s);
+  });
+
+  test("opens no WebSocket for a handshake with a body", async () => {
+    const { port } = await listen();
+    const offer = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n";
+    const key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+    const answer = await raw(port, `GET / HTTP/1.1\r\nHost: localhost\r\n${offer}${key}Content-Length: 3\r\n\r\nabc`);
+    expect(answer).toMatch(/ 200 .*HTTP\/1\.1$/s);
+  });
+
+  test("a page of another origin gets at nothing by HTTP/2 either", async () => {
+    const asked: HttpExchange[] = [];
+    const { port } = await listen({ onRequest: (exchange) => asked.push(exchange) });
+    const headers = { ":method": "POST", origin: "http://evil.example" };
+    expect(await ask(session(port), headers)).toMatch(/^403 /);
+    expect(asked).toEqual([]);
+  });
+
+  test("a page under a name of its own reads nothing, unless the member has that name", async () => {
+    const asked: HttpExchange[] = [];
+    const onRequest = (exchange: HttpExchange): void => {
+      asked.push(exchange);
+      sendAnswer(exchange, textAnswer(200, "here"));
+    };
+    const { port } = await listen({ onRequest, isOurHost: (host) => host === "db.example" });
+    const read = (host: string): Promise<string> =>
+      raw(port, `GET /other HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`);
+    expect(await read(`evil.example:${port}`)).toMatch(/^HTTP\/1.1 403 .*--advertise-client-url/s);
+    expect(asked).toEqual([]);
+    expect(await read("db.example")).toMatch(/^HTTP\/1.1 200 /);
+  });
+
+  test("a client may cancel thousands of calls, and its next one is answered", async () => {
+    let aborted = 0;
+    const { port } = await listen({
+      onRequest: (exchange) => {
+        exchange.onAbort = () => {
+          aborted += 1;
+        };
+        if (exchange.request.path === "/last") sendAnswer(exchange, textAnswer(200, "here"));
+      },
+    });
+    const client = session(port);
+    for (let round = 0; round < 15; round++) {
+      const streams = Array.from({ length: 100 }, () => client.request({ ":path": "/wait" }));
+      await new Promise<void>((resolve) => client.ping(() => resolve()));
+      for (const stream of streams) stream.close(8);
+    }
+    expect(await ask(client, { ":path": "/last" })).toBe("200 here");
+    expect(aborted).toBe(1_500);
+  });
+
+  test.each(["1.1", "2"])("closing lets a request over HTTP/%s have its answer", async (version) => {
+    let onAsked = (_exchange: HttpExchange): void => {};
+    const asked = new Promise<HttpExchange>((resolve) => {
+      onAsked = resolve;
+    });
+    const { listener, port } = await listen({ onRequest: (exchange) => onAsked(exchange) });
+    const answer =
+      version === "2"
+        ? ask(session(port))
+        : new Promise<string>((resolve, reject) => {
+            const request = httpRequest({ host: "127.0.0.1", port }, (response) => {
+              response.setEncoding("utf8").on("data", (text: string) => resolve(`${response.statusCode} ${text}`));
+            });
+            request.on("error", reject).end();
+          });
+    const exchange = await asked;
+    const closed = listener.close();
+    sendAnswer(exchange, textAnswer(200, "in time"));
+    expect(await answer).toBe("200 in time");
+    await closed;
+  });
+
+  test("one connection too many is rejected, and the first one goes on", async () => {
+    const { listener, port } = await listen({ maxSockets: 1 });
+    const first = session(port);
+    expect(await ask(first)).toBe("200 HTTP/2");
+    const second = new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+    await expect(second).rejects.toMatchObject({ code: "TOO_MANY_CONNECTIONS" });
+    expect(await ask(first)).toBe("200 HTTP/2");
+  });
+
+  test("who comes over HTTP/2 when there is no room is told so", async () => {
+    const { port } = await listen({ sparesDescriptors: Number.MAX_SAFE_INTEGER });
+    const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    expect(answer).toContain("TOO_MANY_CONNECTIONS: no room for another connection");
+  });
+});

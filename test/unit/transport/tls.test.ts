@@ -1,0 +1,417 @@
+/** TLS with real sockets: what passes, what is refused and how, and certificates that are exchanged meanwhile. */
+import { once } from "node:events";
+import fs, { copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { connect as http2Connect } from "node:http2";
+import { request } from "node:https";
+import { syncBuiltinESMExports } from "node:module";
+import { createServer, type Socket, connect as tcpConnect } from "node:net";
+import { type TLSSocket, connect as tlsConnect } from "node:tls";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import { type Logger, silent } from "../../../src/platform/log.ts";
+import { sendAnswer, textAnswer } from "../../../src/transport/http-exchange.ts";
+import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
+import { CiphertextStream } from "../../../src/transport/node/ciphertext.ts";
+import { CertificateFiles, type TlsFiles } from "../../../src/transport/node/tls.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { CertificateFolder, EXPIRED_DAYS, secureNetwork } from "../../support/certificates.ts";
+import { failure } from "../../support/failure.ts";
+import { listen } from "../../support/listen.ts";
+import { networkSuite } from "../conformance/network.ts";
+
+let certs: CertificateFolder;
+let foreign: CertificateFolder;
+let expired: CertificateFolder;
+beforeAll(async () => {
+  [certs, foreign, expired] = await Promise.all([
+    CertificateFolder.make(),
+    CertificateFolder.make(),
+    CertificateFolder.make(),
+  ]);
+  // Of the same authority.
+  for (const file of ["ca.crt", "ca.key"]) copyFileSync(`${certs.dir}/${file}`, `${expired.dir}/${file}`);
+  await expired.renew(EXPIRED_DAYS);
+});
+afterAll(() => {
+  for (const folder of [certs, foreign, expired]) folder.remove();
+});
+
+networkSuite("WebSocketNetwork with TLS", (options) => {
+  const network = secureNetwork(certs.member, silent, options);
+  return { listening: network, dialling: network, url: "wss://127.0.0.1:0" };
+});
+
+interface Served {
+  readonly listener: Listener;
+  readonly port: number;
+  /** Level, message and reason of each line. */
+  readonly logs: string[];
+  readonly connections: Connection[];
+}
+
+const LIMITS = { maxFrameBytes: 1 << 20, timeoutMs: 5_000 };
+
+async function serve(
+  files: TlsFiles | undefined,
+  { handshakeMs, ...options }: Partial<ListenOptions> & { readonly handshakeMs?: number } = {},
+): Promise<Served> {
+  const logs: string[] = [];
+  const connections: Connection[] = [];
+  const note =
+    (level: string) =>
+    (fields: object, message: string): void =>
+      void logs.push(`${level} ${message}: ${(fields as { reason?: string }).reason ?? ""}`);
+  const log: Logger = { debug: note("debug"), info: note("info"), warn: note("warn"), error: note("error") };
+  const network = files === undefined ? new WebSocketNetwork({ log }) : secureNetwork(files, log, { handshakeMs });
+  const listener = await network.listen({
+    url: files === undefined ? "ws://127.0.0.1:0" : "wss://127.0.0.1:0",
+    maxFrameBytes: 1 << 20,
+    allowedOrigins: [],
+    onConnection: (connection) => connections.push(connection),
+    onRequest: (exchange) => {
+      exchange.onEnd = () => sendAnswer(exchange, textAnswer(200, `HTTP/${exchange.request.version}`));
+    },
+    ...options,
+  });
+  onTestFinished(() => listener.close());
+  return { listener, logs, connections, port: Number(new URL(listener.url).port) };
+}
+
+const context = (files: TlsFiles) => new CertificateFiles(files, silent).current;
+
+test("HTTP/1.1, HTTP/2 and WebSockets share the port", async () => {
+  const { listener, port } = await serve(certs.member);
+  const pem = context(certs.client).pem;
+  const answer = await new Promise<string>((resolve, reject) => {
+    request({ host: "127.0.0.1", port, ...pem, agent: false }, (response) => {
+      response.setEncoding("utf8").on("data", resolve);
+    })
+      .on("error", reject)
+      .end();
+  });
+  expect(answer).toBe("HTTP/1.1");
+  const session = http2Connect(`https://127.0.0.1:${port}`, pem);
+  onTestFinished(() => void session.destroy());
+  const over2 = await new Promise<string>((resolve, reject) => {
+    session.on("error", reject);
+    session.request({ ":path": "/" }).setEncoding("utf8").on("data", resolve).on("error", reject);
+  });
+  expect(over2).toBe("HTTP/2");
+  await secureNetwork(certs.client).dial(listener.url, LIMITS);
+});
+
+describe("a client is told why it gets no connection, and the log has one line", () => {
+  test.each<[string, () => { dials: WebSocketNetwork; hears: string; logs: string }]>([
+    [
+      "without a certificate",
+      () => ({
+        dials: secureNetwork({ trustedCaFile: certs.client.trustedCaFile }),
+        hears: "a certificate is needed here",
+        logs: "warn a connection was refused: a certificate is needed here",
+      }),
+    ],
+    [
+      "with the certificate of another authority",
+      () => ({
+        dials: secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile }),
+        hears: "no trusted authority has signed the certificate",
+        logs: "warn a connection was refused: no trusted authority has signed the certificate",
+      }),
+    ],
+    [
+      "with an expired certificate",
+      () => ({
+        dials: secureNetwork(expired.client),
+        hears: "the certificate has expired",
+        logs: "warn a connection was refused: the certificate has expired",
+      }),
+    ],
+  ])("%s", async (_, plan) => {
+    const { listener, logs, connections } = await serve(certs.member);
+    const { dials, hears, logs: line } = plan();
+    const error = await failure(dials.dial(listener.url, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", outcome: "rejected" });
+    expect(error.message).toBe(`quorate: no secure connection to ${listener.url}: ${hears}`);
+    await failure(dials.dial(listener.url, LIMITS));
+    expect(logs.filter((each) => !each.startsWith("debug"))).toEqual([line]);
+    expect(connections).toEqual([]);
+  });
+
+  test("several clients that try again and again in turn: a line for each reason", async () => {
+    const { listener, logs } = await serve(certs.member);
+    const dials = [
+      () => secureNetwork({ trustedCaFile: certs.client.trustedCaFile }).dial(listener.url, LIMITS),
+      () => new WebSocketNetwork().dial(listener.url.replace("wss", "ws"), LIMITS),
+    ];
+    for (let i = 0; i < 6; i++) await failure(dials[i % 2]!());
+    expect(logs.filter((line) => line.startsWith("warn"))).toHaveLength(2);
+  });
+
+  test("in plain text at a port for TLS", async () => {
+    const { listener, logs, port } = await serve(certs.member);
+    const url = listener.url.replace("wss", "ws");
+    const error = await failure(new WebSocketNetwork().dial(url, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("only TLS is spoken here") });
+    expect(logs).toEqual(["warn a connection was refused: only TLS is spoken here"]);
+    // A client of gRPC hears it too, as far as it listens.
+    const socket = tcpConnect(port, "127.0.0.1").setEncoding("latin1");
+    socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
+    let heard = "";
+    for await (const chunk of socket) heard += chunk;
+    expect(heard).toContain("TLS_FAILED: only TLS is spoken here");
+  });
+
+  test("with TLS at a plain port", async () => {
+    const { listener, logs } = await serve(undefined);
+    const error = await failure(secureNetwork(certs.client).dial(listener.url.replace("ws", "wss"), LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("no TLS is spoken there") });
+    expect(logs).toEqual(["warn a connection was refused: no TLS is spoken here"]);
+  });
+
+  test("a client's certificate is no member's", async () => {
+    const { listener, logs } = await serve(certs.member, { isForPeers: true });
+    await secureNetwork(certs.member).dial(listener.url, LIMITS);
+    const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
+    expect(error.message).toContain("the certificate is a client's, not a member's");
+    expect(logs).toEqual(["warn a connection was refused: the certificate is a client's, not a member's"]);
+  });
+});
+
+test("a connection over HTTP/2 ends with its first broken record, not after a minute of silence", async () => {
+  const { port } = await serve(certs.member);
+  const between = createServer((client) => {
+    const server = tcpConnect(port, "127.0.0.1");
+    for (const socket of [client, server]) socket.on("error", () => {});
+    client.pipe(server).pipe(client, { end: false });
+    client.once("close", () => server.destroy());
+    server.once("close", () => between.emit("server closed"));
+    between.once("break", () => server.write(Uint8Array.of(0x17, 3, 3, 0, 20, ...new Uint8Array(20))));
+  });
+  const way = await listen(between);
+  const session = http2Connect(`https://127.0.0.1:${way}`, context(certs.client).pem);
+  session.on("error", () => {});
+  onTestFinished(() => void session.destroy());
+  await new Promise((resolve) => session.once("remoteSettings", resolve));
+  const closed = new Promise((resolve) => between.once("server closed", resolve));
+  between.emit("break");
+  await closed;
+}, 30_000);
+
+test("clients that are gone when their bytes are read do not keep a listener from closing", async () => {
+  const { listener, port } = await serve(certs.member);
+  const hello = await new Promise<Buffer>((resolve) => {
+    const ear = createServer((socket) => socket.once("data", resolve).on("error", () => {}));
+    void listen(ear).then((port) => {
+      const socket = tlsConnect({ port, host: "127.0.0.1" });
+      onTestFinished(() => void socket.destroy());
+      socket.on("error", () => {});
+    });
+  });
+  const dial = (): Socket => tcpConnect(port, "127.0.0.1").on("error", () => {});
+  for (let i = 0; i < 4; i++) {
+    // Some before their handshake, and some behind its last message.
+    const early = dial();
+    early.once("connect", () => {
+      early.write(hello);
+      early.resetAndDestroy();
+    });
+    const late = dial();
+    const secure = tlsConnect({ socket: late, host: "127.0.0.1", ...context(certs.client).pem });
+    secure.on("error", () => {});
+    await new Promise((resolve) => secure.once("secureConnect", resolve));
+    await new Promise(setImmediate);
+    late.resetAndDestroy();
+  }
+  await listener.close();
+});
+
+describe("handshakes that do not end", () => {
+  /** The head of a record with 512 bytes, and a few of them. */
+  const BEGINNING = Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3);
+
+  /** Resolves when the server has let go. */
+  function begin(port: number, goOn: (socket: Socket) => void): Promise<unknown> {
+    const socket = tcpConnect({ port, host: "127.0.0.1", allowHalfOpen: true });
+    onTestFinished(() => void socket.destroy());
+    socket.on("error", () => {}).resume();
+    socket.write(BEGINNING, () => goOn(socket));
+    return new Promise((resolve) => socket.once("end", resolve).once("close", resolve));
+  }
+
+  test("are ended in time, whether the other side is silent, has gone or sends drop by drop", async () => {
+    const { port, logs } = await serve(certs.member, { handshakeMs: 200 });
+    await Promise.all([
+      begin(port, () => {}),
+      begin(port, (socket) => socket.end()),
+      begin(port, (socket) => {
+        const drip = setInterval(() => socket.write(Uint8Array.of(1)), 20);
+        socket.once("close", () => clearInterval(drip)).once("end", () => socket.destroy());
+      }),
+    ]);
+    expect(logs.filter((line) => line.startsWith("warn")).sort()).toEqual([
+      "warn a connection was refused: the TLS handshake was not finished in time",
+      "warn a connection was refused: the other side ended the TLS handshake: it may not trust this certificate",
+    ]);
+  });
+
+  test("give up their place to others, who may try again", async () => {
+    const { listener, port } = await serve(certs.member, { sparesDescriptors: Number.MAX_SAFE_INTEGER });
+    for (let i = 0; i < 16; i++) {
+      await new Promise<void>((resolve) => void begin(port, () => resolve()));
+    }
+    // A client under TLS cannot read why.
+    const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
+    expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
+  });
+});
+
+describe("the work of decrypting", () => {
+  /** Sends a frame to the first connection of the listener. Returns the largest piece that TLS got of it. */
+  async function largestPiece(from: Connection, { connections }: Served): Promise<number> {
+    const pushed = vi.spyOn(CiphertextStream.prototype, "push");
+    const frame = Uint8Array.from({ length: 200_000 }, (_, i) => i % 251);
+    const arrived = await new Promise<Uint8Array>((resolve) => {
+      connections[0]!.onFrame = resolve;
+      from.send(frame);
+    });
+    const sizes = pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0);
+    pushed.mockRestore();
+    expect(Buffer.compare(arrived, frame)).toBe(0);
+    return Math.max(...sizes);
+  }
+
+  test("TLS gets small pieces on the peer port, until the other side is trusted", async () => {
+    const served = await serve(certs.member, { isForPeers: true });
+    const connection = await secureNetwork(certs.member).dial(served.listener.url, LIMITS);
+    expect(served.connections[0]!.remote).toMatch(/^127\.0\.0\.1:[1-9]/);
+    expect(await largestPiece(connection, served)).toBe(2_048);
+    served.connections[0]!.trust?.();
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+  });
+
+  test("TLS gets small pieces from when authentication is enabled, until the login", async () => {
+    let isAuthEnabled = false;
+    const served = await serve(certs.member, { budget: new MemoryBudget(1 << 30, () => isAuthEnabled) });
+    const connection = await secureNetwork(certs.client).dial(served.listener.url, LIMITS);
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+    isAuthEnabled = true;
+    await expect.poll(() => largestPiece(connection, served), { timeout: 30_000 }).toBe(2_048);
+    served.connections[0]!.account!.authenticate();
+    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+  });
+
+  test("a renegotiation is rejected", async () => {
+    const { port } = await serve(certs.member);
+    const socket = tlsConnect({ port, host: "127.0.0.1", maxVersion: "TLSv1.2", ...context(certs.client).pem });
+    onTestFinished(() => void socket.destroy());
+    await once(socket, "secureConnect");
+    const result = await new Promise((resolve) => socket.on("error", resolve).resume().renegotiate({}, resolve));
+    expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
+  });
+});
+
+describe("a client refuses a member", () => {
+  test.each<[string, () => TlsFiles, () => TlsFiles, RegExp]>([
+    ["of another authority", () => foreign.member, () => certs.client, /no authority .* the server's certificate/],
+    ["whose certificate has expired", () => expired.member, () => certs.client, /the server's certificate has expired/],
+  ])("%s, and the member says that at once", async (_, member, client, why) => {
+    const { listener, logs } = await serve(member());
+    const error = await failure(secureNetwork(client()).dial(listener.url, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", outcome: "rejected" });
+    expect(error.message).toMatch(why);
+    const line =
+      "warn a connection was refused: the other side ended the TLS handshake: it may not trust this certificate";
+    await vi.waitFor(() => expect(logs).toContain(line), 5_000);
+  });
+
+  test("whose certificate is for other names", async () => {
+    const { port } = await serve(certs.member, { url: "wss://127.0.0.2:0" });
+    const error = await failure(secureNetwork(certs.client).dial(`wss://127.0.0.2:${port}`, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("127.0.0.2") });
+  });
+});
+
+describe("certificates are exchanged on disk", () => {
+  /** The number of the certificate that new connections see. */
+  async function shown(port: number, files: TlsFiles): Promise<string> {
+    const socket: TLSSocket = tlsConnect({ port, host: "127.0.0.1", ...context(files).pem });
+    onTestFinished(() => void socket.destroy());
+    await new Promise((resolve, reject) => socket.once("secureConnect", resolve).once("error", reject));
+    return socket.getPeerCertificate().serialNumber;
+  }
+
+  test("new connections get the new ones, and those that are open stay", async () => {
+    const own = await CertificateFolder.make();
+    onTestFinished(() => own.remove());
+    const { listener, port, connections, logs } = await serve(own.member);
+    const before = await shown(port, own.client);
+    const network = secureNetwork(own.client);
+    const open = await network.dial(listener.url, LIMITS);
+    expect(await shown(port, own.client)).toBe(before);
+
+    // Half of it: the key does not fit.
+    const { keyFile } = own.member;
+    writeFileSync(keyFile, context(own.client).pem.key!);
+    expect(await shown(port, own.client)).toBe(before);
+    expect(logs).toEqual([expect.stringContaining("new certificates cannot be used: the former ones stay")]);
+
+    // A file that cannot even be looked at.
+    rmSync(keyFile);
+    symlinkSync(keyFile, keyFile);
+    expect(await shown(port, own.client)).toBe(before);
+    expect(logs).toHaveLength(2);
+    rmSync(keyFile);
+
+    await own.renew();
+    expect(await shown(port, own.client)).not.toBe(before);
+    await network.dial(listener.url, LIMITS);
+    const heard = new Promise<Uint8Array>((resolve) => {
+      connections[0]!.onFrame = (frame) => resolve(frame.slice());
+    });
+    open.send(Uint8Array.of(7));
+    expect(await heard).toEqual(Uint8Array.of(7));
+  });
+});
+
+test("an authority's file that is half written is not taken for a shorter list", async () => {
+  const file = `${certs.dir}/both.crt`;
+  const [first, second] = [certs, foreign].map(({ dir }) => readFileSync(`${dir}/ca.crt`, "latin1"));
+  writeFileSync(file, first! + second!);
+  const logs: string[] = [];
+  const log: Logger = { ...silent, warn: (_, message) => void logs.push(message) };
+  const credentials = new CertificateFiles({ trustedCaFile: file }, log);
+  const before = credentials.current;
+  writeFileSync(file, first! + second!.slice(0, 300));
+  expect(credentials.current).toBe(before);
+  expect(credentials.current).toBe(before);
+  expect(logs).toEqual(["new certificates cannot be used: the former ones stay"]);
+  writeFileSync(file, second! + first!);
+  expect(credentials.current).not.toBe(before);
+});
+
+test("files that could not be read once are read again, though they stay as they are", () => {
+  const file = `${certs.dir}/moved.crt`;
+  copyFileSync(`${certs.dir}/ca.crt`, file);
+  const credentials = new CertificateFiles({ trustedCaFile: file }, silent);
+  const before = credentials.current;
+  copyFileSync(`${foreign.dir}/ca.crt`, file);
+  const read = vi.spyOn(fs, "readFileSync").mockImplementationOnce(() => {
+    throw new Error("EMFILE: too many open files");
+  });
+  syncBuiltinESMExports();
+  try {
+    expect(credentials.current).toBe(before);
+    expect(credentials.current).not.toBe(before);
+  } finally {
+    read.mockRestore();
+    syncBuiltinESMExports();
+  }
+});
+
+test("files that cannot be used are named", () => {
+  const { certFile, keyFile } = certs.member;
+  const other = certs.client.keyFile;
+  expect(() => context({ certFile, keyFile: other })).toThrow(`${other} is not the key of ${certFile}`);
+  expect(() => context({ certFile: "absent.crt", keyFile })).toThrow(/cannot read absent.crt/);
+  expect(() => context({ trustedCaFile: keyFile })).toThrow(keyFile);
+});
