@@ -1,8 +1,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /**
- * `quorate/client`: what src/index.ts exports, without members and files. It runs in browsers, Deno, Bun and on edge
- * runtimes. Its declarations need no types of Node.js. They need `AsyncDisposable`, which the compiler has only for new
- * targets, so the reference above adds it.
+ * `quorate/client`: the exports of src/index.ts, without embedded members and files. It runs in browsers, Deno, Bun and
+ * edge runtimes. Its declarations need no Node.js types. They do need `AsyncDisposable`, which the compiler provides
+ * only for recent targets, so the reference above adds it.
  */
 export {
   type ErrorCode,

@@ -1,9 +1,10 @@
 /// <reference types="node" preserve="true" />
 /**
- * quorate's public API. `npm run docs:api` makes a page of docs/reference/api from each part. A part's heading names its guide.
+ * quorate's public API. `npm run docs:api` generates a page of docs/reference/api from each section. A section's
+ * heading names its guide.
  *
- * `preserve` keeps the first line in the declarations, because new compilers load Node's types only if a file or an
- * option names them.
+ * `preserve` keeps the first line in the declarations, because recent compilers load Node's types only if a file or an
+ * option references them.
  */
 
 // --- Opening and connecting: docs/guide/embedding.md ---

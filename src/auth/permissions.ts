@@ -1,4 +1,4 @@
-/** Joins the permissions of all roles of a user. */
+/** RBAC permissions. Merges the permissions of all roles of a user into readable and writable key ranges. */
 import type { Permission } from "../protocol/permission.ts";
 import { spanOf } from "../protocol/range.ts";
 import { Ranges } from "./ranges.ts";

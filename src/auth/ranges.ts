@@ -1,4 +1,4 @@
-/** A set of key ranges. Ranges that touch are joined, so that `cover` needs only one binary search. */
+/** A set of key ranges. Adjacent and overlapping ranges are merged, so that `cover` needs only one binary search. */
 import { compareBytes, fromByteString } from "../base/bytes.ts";
 import { isOneKey, type Span, spanOf, TOP } from "../protocol/range.ts";
 
@@ -6,7 +6,7 @@ export class Ranges {
   /** Sorted, with gaps between the ranges. */
   readonly #lows: string[] = [];
   readonly #highs: string[] = [];
-  /** The same limits as bytes, because comparing a key with a string takes twice as long. */
+  /** The same bounds as bytes, because comparing a key with a string takes twice as long. */
   readonly #from: readonly Uint8Array[];
   /** Undefined if the range has no end. */
   readonly #to: readonly (Uint8Array | undefined)[];
@@ -26,7 +26,10 @@ export class Ranges {
     this.#to = this.#highs.map((high) => (high === TOP ? undefined : fromByteString(high)));
   }
 
-  /** Whether the set has every key from `key` to `rangeEnd`. If that range is empty, `key` must still be in the set. */
+  /**
+   * Whether the set contains every key from `key` to `rangeEnd`. If that range is empty, `key` must still be in the
+   * set.
+   */
   cover(key: Uint8Array, rangeEnd?: Uint8Array): boolean {
     const at = this.#lastFrom(key);
     if (at < 0) return false;

@@ -1,8 +1,9 @@
 /**
- * Tokens are signed, not stored. So every member can check a token, even after a restart or when it has just joined.
+ * Auth tokens. They are signed, not stored, so every member can verify a token, even after a restart or when it has
+ * just joined.
  *
- * A token contains the number of the user and the number of the password. It becomes invalid when it expires, when the
- * user is deleted, when the password is changed, or when authentication is enabled again.
+ * A token contains the user number and the password number. It becomes invalid when it expires, when the user is
+ * deleted, when the password is changed, or when authentication is enabled again.
  */
 import { encodeUtf8, toHex } from "../base/bytes.ts";
 import type { ClusterId } from "../base/ids.ts";
@@ -11,10 +12,10 @@ import type { ClusterId } from "../base/ids.ts";
 export type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array;
 
 export interface TokenContent {
-  /** Numbers of users and passwords are never reused. */
+  /** User numbers and password numbers are never reused. */
   readonly number: number;
   readonly passwordNumber: number;
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly expiresAt: number;
 }
 
@@ -34,7 +35,7 @@ export function readToken(token: string, by: Signer): TokenContent | undefined {
 export interface Signer {
   readonly hmac: Hmac;
   readonly signingKey: Uint8Array;
-  /** A restored cluster has a new id, so it refuses the tokens of the old cluster. */
+  /** A restored cluster has a new id, so it rejects the tokens of the old cluster. */
   readonly clusterId: ClusterId;
 }
 
@@ -42,7 +43,7 @@ function signatureOf(content: string, { hmac, signingKey, clusterId }: Signer): 
   return toHex(hmac(signingKey, encodeUtf8(`${clusterId}.${content}`)));
 }
 
-/** In constant time: the duration must not tell how much of a forged signature is right. */
+/** Constant-time comparison: the timing must not reveal how much of a forged signature is correct. */
 function isSame(a: string, b: string): boolean {
   let difference = a.length ^ b.length;
   for (let i = 0; i < a.length; i++) difference |= a.charCodeAt(i) ^ b.charCodeAt(i);

@@ -4,8 +4,8 @@ interface AbortCallbacks {
 }
 
 /**
- * The callbacks for each signal. A program may pass one signal to a thousand calls. These share one listener, because
- * Node.js warns of a leak from the eleventh listener on.
+ * The callbacks of each signal. An application may pass one signal to a thousand calls. They share one listener,
+ * because Node.js warns of a leak at more than ten listeners.
  */
 const waiting = new WeakMap<AbortSignal, AbortCallbacks>();
 

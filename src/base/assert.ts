@@ -1,6 +1,6 @@
 /**
- * The code has reached a state that must never occur. The member stops, because going on could lose data (raft-notes
- * J6). `rule` is the id of the broken rule.
+ * An invariant violation. The member stops, because continuing could lose data (raft-notes J6). `rule` is the id of the
+ * violated rule.
  */
 export class InvariantError extends Error {
   override readonly name = "InvariantError";

@@ -1,15 +1,15 @@
 /**
- * Reads and writes bytes by hand, because generic codecs are too slow here. Integers are big endian, lengths have 4
- * bytes. Malformed bytes throw a `RangeError`.
+ * Binary encoding and decoding, written by hand because generic codecs are too slow here. Integers are big endian, and
+ * lengths take 4 bytes. Malformed input throws a `RangeError`.
  */
 import { decodeUtf8, EMPTY, encodeUtf8, get32, put32 } from "./bytes.ts";
 import { type LeaseId, leaseId, type MemberId, memberId } from "./ids.ts";
 import type { Slab } from "./slab.ts";
 
-/** All conversions share this array: creating a `DataView` for each would cost more than writing the numbers. */
+/** Scratch space for all 64-bit conversions. Creating a `DataView` for each would cost more than writing the number. */
 const id = new DataView(new ArrayBuffer(8));
 
-/** `write` runs twice: the first time its bytes are only counted, so that the array gets the right size at once. */
+/** Runs `write` twice. The first pass only counts bytes, so that the array is allocated once, with the exact size. */
 export function encode<T>(write: (writer: ByteWriter, value: T) => void, value: T, slab?: Slab): Uint8Array {
   const counter = new Counter();
   write(counter, value);
@@ -75,7 +75,7 @@ export class ByteWriter {
     this.u32(value);
   }
 
-  /** A signed `counter`: a caller may ask for a negative revision. */
+  /** A signed `counter`, because a caller may request a negative revision. */
   integer(value: number): void {
     if (!Number.isSafeInteger(value)) throw new RangeError(`not an integer: ${value}`);
     this.u32(Math.floor(value / 0x1_0000_0000));
@@ -210,7 +210,7 @@ export class ByteReader {
     return memberId(this.u64());
   }
 
-  /** Refuses a count that the remaining bytes cannot hold, before memory is allocated for it. */
+  /** Reads an item count. Rejects a count that the remaining bytes cannot hold, before memory is allocated for it. */
   count(itemBytes: number): number {
     const count = this.u32();
     const left = this.#bytes.length - this.#at;
@@ -218,7 +218,7 @@ export class ByteReader {
     return count;
   }
 
-  /** A view. Copy it to keep it. */
+  /** Returns a view of the input. Copy it to retain it. */
   bytes(): Uint8Array {
     const length = this.u32();
     const at = this.#take(length);

@@ -1,15 +1,15 @@
-/** Functions for bytes. They use nothing of Node.js, so that the client also runs in a browser. */
+/** Byte array utilities. They use no Node.js API, so that the client also runs in a browser. */
 import { Slab } from "./slab.ts";
 
 export const EMPTY: Uint8Array = new Uint8Array(0);
 
 /**
- * A value of this length or more is written only once, to the log. The state has a reference to it, and the state hash
- * has only its checksum.
+ * The threshold for the value log. A value of at least this length is written only once, to the WAL. The state stores a
+ * pointer to it, and the state hash covers only its checksum.
  */
 export const LONG_VALUE: number = 1 << 10;
 
-/** `instanceof` is not enough: in a program that jest runs, Node's buffers extend another `Uint8Array`. */
+/** `instanceof` is not enough: under jest, Node's buffers extend a `Uint8Array` from another realm. */
 export function isBytes(value: unknown): value is Uint8Array {
   return (
     value instanceof Uint8Array ||
@@ -18,7 +18,7 @@ export function isBytes(value: unknown): value is Uint8Array {
 }
 
 const encoder = new TextEncoder();
-/** By default, a decoder removes a byte order mark at the beginning. Then the text of a key would name another key. */
+/** By default, a decoder strips a leading byte order mark. The decoded key would then name a different key. */
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Up to this length, a loop is faster than the encoder (0.2 against 0.8 µs for 18 letters). */
@@ -41,8 +41,8 @@ export function decodeUtf8(bytes: Uint8Array): string {
 }
 
 /**
- * Copies bytes that a program has passed, because the program may change them later. Throws `TypeError` if the program
- * has transferred their buffer to another thread, because the bytes look empty then.
+ * Makes a defensive copy of bytes from the application, which may modify them later. Throws `TypeError` if their buffer
+ * was transferred to another thread, because the bytes would then look empty.
  */
 export function ownBytes(bytes: Uint8Array): Uint8Array {
   // `values` throws if the buffer was transferred. Its result is not used.
@@ -50,7 +50,7 @@ export function ownBytes(bytes: Uint8Array): Uint8Array {
   return copyBytes(bytes);
 }
 
-/** The slabs are small, because a whole slab stays in memory while a program keeps any part of it. */
+/** The slabs are small, because a whole slab stays in memory while the application retains any part of it. */
 const copies = new Slab(8 << 10);
 
 /** Up to this many bytes, a loop is faster than `set` with a view. */
@@ -65,14 +65,14 @@ export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = by
   return copy;
 }
 
-/** For bytes that an application may keep: a view would keep its whole buffer in memory. */
+/** For bytes that the application may retain: a view would pin its whole buffer in memory. */
 export function unshared(bytes: Uint8Array): Uint8Array {
   const { length } = bytes;
   if (length === 0) return EMPTY;
   return length > SHORT_COPY && 2 * length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
 }
 
-/** Unsigned, byte by byte: etcd's key order. */
+/** Compares unsigned bytes lexicographically: etcd's key order. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const shared = Math.min(a.length, b.length);
   for (let i = 0; i < shared; i++) {
@@ -153,7 +153,7 @@ export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-/** Big endian. Uses no `DataView`, because making one for each record would cost garbage collection. */
+/** Big endian. Avoids `DataView`, because allocating one per record would add garbage collection pressure. */
 export function put32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value >>> 24;
   bytes[at + 1] = value >>> 16;

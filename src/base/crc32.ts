@@ -1,9 +1,9 @@
 /**
- * CRC-32. Records use the IEEE polynomial. etcd's hashKV and LevelDB's tables use Castagnoli's. For the IEEE
- * polynomial, members on Node.js use zlib instead, which is faster.
+ * CRC-32. Records use the IEEE polynomial. etcd's hashKV and LevelDB's tables use the Castagnoli polynomial. For the
+ * IEEE polynomial, members on Node.js use zlib instead, which is faster.
  */
 
-/** Eight tables handle eight bytes in one step, which is three times as fast as one table. */
+/** Slicing-by-8: eight tables process eight bytes per step, which is three times as fast as one table. */
 function tablesOf(polynomial: number): Uint32Array {
   const tables = new Uint32Array(8 * 256);
   for (let n = 0; n < 256; n++) {
@@ -19,7 +19,7 @@ function tablesOf(polynomial: number): Uint32Array {
 function checksum(polynomial: number): (bytes: Uint8Array, previous?: number) => number {
   let tables: Uint32Array | undefined;
   return (bytes, previous = 0) => {
-    // Many programs never need the tables, so their start does not wait for them.
+    // Built lazily: many applications never need the tables, and should not pay for them at startup.
     const t = (tables ??= tablesOf(polynomial));
     let c = ~previous;
     let i = 0;

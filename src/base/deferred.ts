@@ -1,5 +1,5 @@
 /**
- * Receives the outcome of an operation, once. A member has thousands of waiting requests, and a promise for each would
+ * Receives the result of an operation, once. A member has thousands of pending requests, and a promise for each would
  * cost much more memory.
  */
 export interface Waiter<T> {

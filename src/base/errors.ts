@@ -1,16 +1,16 @@
 import { jsonOf } from "./printable.ts";
 
-/** `instanceof` is not enough: in a program that jest runs, errors of Node.js have another class `Error`. */
+/** `instanceof` is not enough: under jest, errors from Node.js extend an `Error` from another realm. */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || /^\[object (Error|DOMException)\]$/.test(Object.prototype.toString.call(value));
 }
 
-/** Whether the operation happened. "rejected": no. "applied": yes. "unknown": read to find out. */
+/** Whether the operation took effect. "rejected": no. "applied": yes. "unknown": it may have, so read to find out. */
 export type Outcome = "rejected" | "unknown" | "applied";
 
 /**
- * The outcome of a call whose caller does not get the answer. Clients and members all take it from here: with a wrong
- * one, a write is lost, or happens twice.
+ * The outcome of a call whose caller gets no response. Clients and members all use this table, because a wrong outcome
+ * causes a lost or duplicated write.
  *
  *    the request is    unsent      sent        answered
  *    a read            rejected    rejected    rejected
@@ -21,7 +21,7 @@ export function outcomeWithoutAnswer(changesNothing: boolean, request: "unsent" 
   return request === "sent" ? "unknown" : "applied";
 }
 
-/** The gRPC status that this error has in etcd. */
+/** The gRPC status code that etcd uses for this error. */
 export type Status =
   | "CANCELLED"
   | "UNKNOWN"
@@ -40,11 +40,13 @@ export type Status =
 
 interface Failure {
   readonly status: Status;
-  /** etcd's text, if etcd has the error. */
+  /** etcd's message, if etcd has this error. */
   readonly message: string;
 }
 
-/** Add new errors at the end, because the order is part of the protocol. Add them to docs/reference/errors.md too. */
+/**
+ * Append new errors at the end, because the order is part of the protocol. Add them to docs/reference/errors.md too.
+ */
 export const FAILURES = {
   EMPTY_KEY: { status: "INVALID_ARGUMENT", message: "etcdserver: key is not provided" },
   KEY_NOT_FOUND: { status: "INVALID_ARGUMENT", message: "etcdserver: key not found" },
@@ -174,22 +176,23 @@ export const FAILURES = {
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the stm could not commit" },
 } as const;
 
-/** The reason: one of the codes in docs/reference/errors.md. */
+/** The error code. docs/reference/errors.md lists all codes. */
 export type ErrorCode = keyof typeof FAILURES;
 
-/** Facts about the error, by name, for example `{ compactRevision: 7 }`. */
+/** Structured details of the error, for example `{ compactRevision: 7 }`. */
 export type ErrorDetails = Readonly<Record<string, string | number | bigint | boolean>>;
 
 export interface StoreErrorOptions extends ErrorOptions {
   readonly outcome?: Outcome;
   readonly details?: ErrorDetails | undefined;
-  /** Replaces the default text. Keep etcd's texts whole, because clients compare them. */
+  /** Overrides the default message. Keep etcd's messages intact, because clients compare them. */
   readonly message?: string | undefined;
 }
 
 /**
- * The error with which calls fail. `code` says what went wrong, and `outcome` whether the operation happened. One code
- * can have different outcomes: a `TIMEOUT` before the write was proposed is "rejected", and a later one is "unknown".
+ * The error that calls fail with. `code` says what went wrong, and `outcome` says whether the operation took effect.
+ * One code can have different outcomes: a `TIMEOUT` before the write was proposed is "rejected", and a later one is
+ * "unknown".
  *
  * @example
  * try {
@@ -201,14 +204,14 @@ export interface StoreErrorOptions extends ErrorOptions {
  */
 export class StoreError extends Error {
   override readonly name = "StoreError";
-  /** The reason: docs/reference/errors.md has each code and its remedy. */
+  /** The error code. docs/reference/errors.md explains each code and its remedy. */
   readonly code: ErrorCode;
-  /** Whether the operation happened. */
+  /** Whether the operation took effect. */
   readonly outcome: Outcome;
-  /** Facts about the error, for example `compactRevision`. */
+  /** Structured details of the error, for example `compactRevision`. */
   readonly details: ErrorDetails;
 
-  /** Programs need this only for their tests, to see how they treat an error. */
+  /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
     // Node.js would print an own `cause` that is undefined.
     super(options.message ?? FAILURES[code].message, options.cause === undefined ? {} : options);
@@ -222,24 +225,24 @@ export class StoreError extends Error {
     return jsonOf({ name, code, status, outcome, message, details });
   }
 
-  /** The gRPC status that this error has in etcd. */
+  /** The gRPC status code that etcd uses for this error. */
   get status(): Status {
     const failure: Failure = FAILURES[this.code];
     return failure.status;
   }
 
-  /** Whether `error` is a `StoreError`, and, if a code is given, has this code. */
+  /** Whether `error` is a `StoreError`. If `code` is given, the error must also have that code. */
   static is(error: unknown, code?: ErrorCode): error is StoreError {
-    // A program may have several copies of this package, each with its own class.
+    // An application may load several copies of this package, each with its own class.
     const isOurs = error instanceof StoreError || (isError(error) && error.name === "StoreError" && "outcome" in error);
     return isOurs && (code === undefined || (error as StoreError).code === code);
   }
 }
 
 /**
- * Copies the error for one caller. The original was made when a message or a timer came, so its stack trace does not
- * show the caller's code. Make the copy in an `async` function, after its `await`: V8 then adds the lines that await
- * the call.
+ * Copies the error for one caller. The original was created in a message handler or a timer, so its stack trace does
+ * not show the caller's code. Make the copy in an `async` function, after its `await`: V8 then adds the async stack
+ * frames.
  */
 export function forCaller(error: unknown, outcome?: Outcome): unknown {
   if (!StoreError.is(error)) return error;
@@ -255,18 +258,18 @@ export function messageOf(error: unknown): string {
   return isError(error) ? error.message : String(error);
 }
 
-/** The error for a request that has more bytes than `limit`. */
+/** The error for a request that exceeds `limit` bytes. */
 export function tooLarge(bytes: number, limit: number): StoreError {
   const message = `${FAILURES.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;
   return new StoreError("REQUEST_TOO_LARGE", { message, details: { bytes, limit } });
 }
 
-/** The error for a wrong option, flag or file. */
+/** The error for an invalid option, flag or file. */
 export function badConfig(what: string, cause?: unknown): StoreError {
   return new StoreError("BAD_CONFIG", { message: `quorate: ${what}`, cause });
 }
 
-/** `why` is a text, or what was thrown while reading the request. A `StoreError` is returned as it is. */
+/** `why` is a message, or the error thrown while decoding the request. A `StoreError` is returned unchanged. */
 export function malformedRequest(why: unknown): StoreError {
   if (StoreError.is(why)) return why;
   const [text, cause] = isError(why) ? [why.message, why] : [String(why), undefined];

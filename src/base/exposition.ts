@@ -1,9 +1,9 @@
-/** Prometheus' text format. */
+/** The Prometheus text exposition format for metrics. */
 
 /** `labels` is the text between the braces, such as `kind="put"`. */
 export type Sample = readonly [labels: string, value: number];
 
-/** One value, or a sample for each set of labels. */
+/** Formats a metric with a single value, or with one sample per label set. */
 export function metric(
   type: "gauge" | "counter",
   name: string,

@@ -1,6 +1,6 @@
 /**
- * HalfSipHash-1-3: a 32-bit hash with a secret. An attacker who does not know the secret cannot find many names with
- * the same hash. Such names would make a hash table as slow as a list.
+ * HalfSipHash-1-3: a keyed 32-bit hash that prevents hash flooding. Without the secret, an attacker cannot find many
+ * colliding names, which would make a hash table as slow as a list.
  */
 import { viewOf } from "./bytes.ts";
 

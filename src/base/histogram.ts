@@ -1,7 +1,7 @@
 /** A Prometheus histogram of durations. */
 
 interface Series {
-  /** One count for each bucket, and one for longer durations. */
+  /** One count per bucket, plus one for the `+Inf` bucket. */
   readonly counts: number[];
   sum: number;
 }
@@ -9,14 +9,14 @@ interface Series {
 export class Histogram {
   readonly #name: string;
   readonly #help: string;
-  /** The upper ends of the buckets, in seconds. */
+  /** The upper bounds of the buckets, in seconds. */
   readonly bounds: readonly number[];
   readonly #labelsOf: ((of: string) => string) | undefined;
   readonly #series = new Map<string, Series>();
 
   /**
-   * There are `count` buckets. The first one ends at `first` seconds, and each further one at twice the bound of the
-   * one before it. With `label`, there is a series for each value of the second argument of `observe`.
+   * Creates `count` exponential buckets. The first bound is `first` seconds, and each further bound doubles. With
+   * `label`, there is one series for each value of the second argument of `observe`.
    */
   constructor(name: string, help: string, first: number, count: number, label?: string | ((of: string) => string)) {
     this.#name = name;
@@ -35,12 +35,15 @@ export class Histogram {
     series.sum += seconds;
   };
 
-  /** How many durations fell into each bucket, and how many were longer. Only for a histogram without a label. */
+  /**
+   * The count of each bucket, not cumulative, followed by the count above the last bound. Only for a histogram without
+   * a label.
+   */
   get counts(): readonly number[] {
     return this.#of("").counts;
   }
 
-  /** In Prometheus' text format, with a line end after each line. */
+  /** The histogram in the Prometheus text format. Each line ends with a newline. */
   text(): string {
     const name = this.#name;
     const lines = [`# HELP ${name} ${this.#help}`, `# TYPE ${name} histogram`];

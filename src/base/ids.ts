@@ -1,5 +1,5 @@
 /**
- * Counters are numbers, because they never reach 2^53. Ids can be any 64 bits, so they are bigints
+ * Counters and ids. Counters are numbers, because they never reach 2^53. Ids can use all 64 bits, so they are bigints
  * (docs/internals/decisions/0001).
  */
 declare const brand: unique symbol;
@@ -9,7 +9,7 @@ type Brand<T, B extends string> = T & { readonly [brand]: B };
 export type Term = Brand<number, "Term">;
 /** A position in the Raft log. The first entry has index 1. */
 export type LogIndex = Brand<number, "LogIndex">;
-/** A revision of the store. It rises by one with every write that changes something. An empty store has revision 1. */
+/** A revision of the store. Every write that changes something increments it by one. An empty store has revision 1. */
 export type Revision = Brand<number, "Revision">;
 /** The id of a member: unsigned, 64 bits. Only `EVERY_MEMBER` is 0. */
 export type MemberId = Brand<bigint, "MemberId">;
@@ -26,14 +26,14 @@ function counter(n: number): number {
 export const term = (n: number): Term => counter(n) as Term;
 export const logIndex = (n: number): LogIndex => counter(n) as LogIndex;
 /**
- * Makes a `Revision` of a number, for example one that was stored as text. Throws `RangeError` if it is not a whole
- * number from 0 on.
+ * Converts a number to a `Revision`, for example a revision that was stored as text. Throws `RangeError` unless it is a
+ * non-negative integer.
  */
 export const revision = (n: number): Revision => counter(n) as Revision;
 
 const U64_MAX = 0xffff_ffff_ffff_ffffn;
 
-/** Text is refused, because it could be decimal or hexadecimal. */
+/** Rejects strings, because they could be decimal or hexadecimal. */
 function whole(n: number | bigint, what: string): bigint {
   if (typeof n !== "bigint" && !Number.isSafeInteger(n)) throw new RangeError(`not a ${what}: ${String(n)}`);
   return BigInt(n);
@@ -45,21 +45,21 @@ function unsigned(n: number | bigint, what: string): bigint {
   return id;
 }
 
-/** Makes a `MemberId` of a number. Throws `RangeError` if it is below 1 or has more than 64 bits. */
+/** Converts a number to a `MemberId`. Throws `RangeError` if it is below 1 or exceeds 64 bits. */
 export const memberId = (n: number | bigint): MemberId => unsigned(n, "member id") as MemberId;
 /** Stands for all members in an alarm. No member has this id. */
 export const EVERY_MEMBER: MemberId = 0n as MemberId;
 
-/** An alarm as etcd prints it, with the space at the end. */
+/** Formats an alarm as etcd prints it, including the trailing space. */
 export const alarmText = ({ member, alarm }: { readonly member: MemberId; readonly alarm: string }): string =>
   `${member === EVERY_MEMBER ? "" : `memberID:${member} `}alarm:${alarm.toUpperCase()} `;
 /** Like `memberId`, but accepts `EVERY_MEMBER`. */
 export const alarmedId = (n: bigint): MemberId => (n === 0n ? EVERY_MEMBER : memberId(n));
-/** Stands for the id of a cluster that has not begun. No cluster has this id. */
+/** The placeholder id of a cluster that is not bootstrapped yet. No cluster has this id. */
 export const NO_CLUSTER: ClusterId = 0n as ClusterId;
 export const clusterId = (n: number | bigint): ClusterId => unsigned(n, "cluster id") as ClusterId;
 
-/** Makes a `LeaseId` of a number. Throws `RangeError` if it does not fit into 64 bits with a sign. */
+/** Converts a number to a `LeaseId`. Throws `RangeError` if it is not a signed 64-bit integer. */
 export function leaseId(n: number | bigint): LeaseId {
   const id = whole(n, "lease id");
   if (BigInt.asIntN(64, id) !== id) throw new RangeError(`not a lease id: ${n}`);
@@ -73,12 +73,15 @@ export function compareIds(a: bigint, b: bigint): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/** Writes the id of a member, a cluster or a lease in hexadecimal, as etcdctl prints it. */
+/** Formats a member, cluster or lease id in hexadecimal, as etcdctl prints it. */
 export function formatId(id: bigint): string {
   return BigInt.asUintN(64, whole(id, "id")).toString(16);
 }
 
-/** Reads 1 to 16 hexadecimal digits, as `formatId` writes them, also after `0x`. `undefined` for any other text. */
+/**
+ * Parses 1 to 16 hexadecimal digits, as `formatId` writes them, with an optional `0x` prefix. Returns `undefined` for
+ * any other input.
+ */
 export function parseId(text: string): bigint | undefined {
   return typeof text === "string" && /^(0x)?[0-9a-fA-F]{1,16}$/.test(text)
     ? BigInt(text.startsWith("0x") ? text : `0x${text}`)

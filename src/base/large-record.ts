@@ -1,6 +1,7 @@
 /**
- * A record in two parts: its head, and a value of 1 KiB or more (`LONG_VALUE`). The value may be a part of a log entry.
- * A copy of each long value would cost more than the rest of its put, mostly for garbage collection.
+ * A record with a large value, held in two parts: the head, and a value of 1 KiB or more (`LONG_VALUE`). The value may
+ * be a view of a log entry. Copying each large value would cost more than the rest of its put, mostly in garbage
+ * collection.
  */
 import { concatBytes } from "./bytes.ts";
 
@@ -9,7 +10,7 @@ export class LongRecord {
   value: Uint8Array;
   /** The checksum of `value`. */
   readonly crc: number;
-  /** Of both parts. */
+  /** The total length of both parts. */
   readonly length: number;
 
   constructor(head: Uint8Array, value: Uint8Array, crc: number) {
@@ -19,7 +20,7 @@ export class LongRecord {
     this.length = head.length + value.length;
   }
 
-  /** A copy, like that of an array. */
+  /** Returns a copy, like `slice` of an array. */
   slice(): LongRecord {
     return new LongRecord(this.head.slice(), this.value.slice(), this.crc);
   }
@@ -32,12 +33,12 @@ export function bytesOf(record: RevisionRecord): Uint8Array {
   return record instanceof LongRecord ? concatBytes([record.head, record.value]) : record;
 }
 
-/** Long values are copied if their buffers have more than this many times their bytes. */
+/** Large values are copied if their buffers exceed their own size by more than this factor. */
 const WASTE = 4;
 
 /**
- * Copies the long values if they would keep much more than themselves in memory. For example, if a hundred callers try
- * to change the same key at once, their values are in one log entry, but only one of them becomes a record.
+ * Copies the large values if they would pin much more memory than their own size. For example, if a hundred callers try
+ * to change the same key at once, their values share one log entry, but only one of them becomes a record.
  */
 export function releaseEntries(records: readonly RevisionRecord[]): void {
   const long = records.filter((record) => record instanceof LongRecord);

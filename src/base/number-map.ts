@@ -1,12 +1,13 @@
 /**
- * A map for objects that come and go thousands of times a second, such as requests. A built-in `Map` would allocate new
- * tables all the time, and its old tables keep dead objects alive until the next full garbage collection.
+ * A hash map for short-lived entries, such as requests, that are added and removed thousands of times a second. A
+ * built-in `Map` would keep allocating new tables, and its old tables keep dead objects alive until the next full
+ * garbage collection.
  *
- * Open addressing with linear probing. A deletion moves later entries back.
+ * Uses open addressing with linear probing and backward-shift deletion.
  */
 
 const FIRST_CAPACITY = 8;
-/** An odd number from the golden ratio. Multiplying by it spreads consecutive numbers. */
+/** Fibonacci hashing: multiplying by this odd number, derived from the golden ratio, spreads consecutive keys. */
 const SPREAD = 0x9e37_79b1;
 
 export class NumberMap<V extends object> {
@@ -44,7 +45,7 @@ export class NumberMap<V extends object> {
     if (values[hole] === undefined) return false;
     this.size -= 1;
     for (let at = (hole + 1) & mask; values[at] !== undefined; at = (at + 1) & mask) {
-      // Never move an entry before its home, where `#find` begins to look for it.
+      // Never move an entry before its home slot, where `#find` starts probing.
       if (((at - this.#home(keys[at]!)) & mask) < ((at - hole) & mask)) continue;
       keys[hole] = keys[at]!;
       values[hole] = values[at];
@@ -54,7 +55,7 @@ export class NumberMap<V extends object> {
     return true;
   }
 
-  /** A copy, so that the caller may change the map while it iterates. */
+  /** Returns a copy, so that the caller may modify the map while iterating. */
   keys(): number[] {
     return [...this.#keys.filter((_, at) => this.#values[at] !== undefined)];
   }

@@ -1,4 +1,4 @@
-/** Results that print well: `JSON.stringify` cannot write a bigint, and shows bytes as numbers. */
+/** Readable printing and JSON for responses. `JSON.stringify` cannot serialize a bigint, and shows bytes as numbers. */
 
 import { isBytes, toHex } from "./bytes.ts";
 
@@ -18,8 +18,8 @@ const HEX_BYTES = 32;
 
 export class Printable {
   /**
-   * Ids are decimal text, as in etcd's JSON. Keys and values are text if their bytes are UTF-8, and otherwise
-   * `{ base64: "..." }`.
+   * Ids become decimal strings, as in etcd's JSON. Keys and values become strings if they are valid UTF-8, and `{
+   * base64: "..." }` otherwise.
    */
   toJSON(): unknown {
     return jsonOf({ ...this });
@@ -39,7 +39,7 @@ export function printable<T extends object>(fields: T): T {
   return Object.assign(new Printable(), fields);
 }
 
-/** Writes ids and bytes as `Printable` does. */
+/** Serializes ids and bytes as `Printable` does. */
 export function jsonOf(value: unknown): unknown {
   if (typeof value === "bigint") return value.toString();
   if (isBytes(value)) return textOf(value) ?? { base64: base64Of(value) };
@@ -50,7 +50,7 @@ function shownOf(value: unknown): unknown {
   return isBytes(value) ? new ShownBytes(value) : eachPart(value, shownOf);
 }
 
-/** Objects of a class are left alone, because they may have a `toJSON`. */
+/** Class instances are left unchanged, because they may have a `toJSON`. */
 function eachPart(value: unknown, change: (part: unknown) => unknown): unknown {
   if (Array.isArray(value)) return value.map(change);
   if (typeof value !== "object" || value === null || Object.getPrototypeOf(value) !== Object.prototype) return value;
@@ -64,7 +64,7 @@ class ShownBytes {
     this.#bytes = bytes;
   }
 
-  /** Prints the type too, so that nobody compares `kv.value` with a string. */
+  /** Also prints the type, so that users do not mistake `kv.value` for a string. */
   [INSPECT](_depth: number, options: InspectOptions, inspect: Inspect): string {
     const bytes = this.#bytes;
     const { length } = bytes;
@@ -78,7 +78,7 @@ class ShownBytes {
   }
 }
 
-/** Control characters other than tabs and line ends. */
+/** Control characters other than tabs and line breaks. */
 const UNREADABLE = /[^\P{Cc}\t\n\r]/u;
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

@@ -1,4 +1,4 @@
-/** Seeded random numbers, the same on every platform. Never use them for secrets. */
+/** A seeded pseudo-random number generator, deterministic on every platform. Never use it for secrets. */
 
 /** A number in [0, 1). */
 export type RandomSource = () => number;

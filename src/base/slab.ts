@@ -1,6 +1,6 @@
 /**
- * Cuts small byte arrays from a larger one, because a separate buffer for each is slow. Each piece keeps its whole slab
- * in memory, so use one slab for bytes that live about equally long.
+ * A slab allocator. Allocates small byte arrays from a larger buffer, because a separate buffer for each is slow. Each
+ * array pins its whole slab in memory, so use one slab for bytes with similar lifetimes.
  */
 
 const SLAB_BYTES = 64 << 10;
@@ -8,8 +8,8 @@ const SLAB_BYTES = 64 << 10;
 let keepHere: (buffer: ArrayBuffer) => void = () => {};
 
 /**
- * `keep` gets each new slab. It must make the slab untransferable, because a transfer to another thread would take away
- * all bytes on the slab.
+ * `keep` is called with each new slab. It must mark the slab as untransferable, because a transfer to another thread
+ * would detach every array on the slab.
  */
 export function keepSlabsBy(keep: (buffer: ArrayBuffer) => void): void {
   keepHere = keep;
@@ -25,8 +25,8 @@ export class Slab {
   }
 
   /**
-   * Copies `bytes` into this slab, so that they do not keep their old slab in memory. Bytes with a buffer of their own
-   * are returned as they are.
+   * Copies `bytes` into this slab, so that they do not pin their old slab in memory. Bytes that own their whole buffer
+   * are returned unchanged.
    */
   keep(bytes: Uint8Array): Uint8Array {
     if (bytes.length === bytes.buffer.byteLength) return bytes;
@@ -35,7 +35,7 @@ export class Slab {
     return copy;
   }
 
-  /** The bytes are zero. */
+  /** Allocates `size` zeroed bytes. */
   cut(size: number): Uint8Array {
     // A larger array would waste the rest of a slab.
     if (size > this.#size / 16) return new Uint8Array(size);
@@ -46,7 +46,7 @@ export class Slab {
       this.#at = 0;
     }
     const cut = new Uint8Array(this.#bytes, this.#at, size);
-    // Do not add `size`: a caller's own subclass of `Uint8Array` may have a `length` that is no whole number.
+    // Do not add `size`: a caller's subclass of `Uint8Array` may have a `length` that is not an integer.
     this.#at += cut.length;
     return cut;
   }

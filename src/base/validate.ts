@@ -1,15 +1,15 @@
 /**
- * Checks options and arguments, because some callers write plain JavaScript. Each interface of options has a shape
- * beside it. The compiler checks that the shape has every field of the interface.
+ * Runtime validation of options and arguments, because some callers use plain JavaScript. Each options interface has a
+ * schema next to it. The compiler checks that the schema covers every field of the interface.
  */
 
 import { isBytes } from "./bytes.ts";
 import { FAILURES, StoreError } from "./errors.ts";
 
 interface Fault {
-  /** The place of the fault within the value, such as `.peers[0].name`. Empty for the value itself. */
+  /** The path of the issue within the value, such as `.peers[0].name`. Empty for the value itself. */
   readonly at: string;
-  /** Makes the message. `place` names the value, such as `options.peers[0].name`. */
+  /** Builds the message. `place` is the full path, such as `options.peers[0].name`. */
   readonly why: (place: string) => string;
 }
 
@@ -22,8 +22,8 @@ export interface Shape<out T> {
 export type Fields<T> = { readonly [K in keyof T]-?: Shape<Exclude<T[K], undefined>> };
 
 /**
- * Throws `refusal` if the value does not fit. `name` names the value in the message. Options need no name, because
- * their fields have names.
+ * Throws a `StoreError` with the given code if the value does not match the schema. `name` names the value in the
+ * message. Options need no name, because their fields have names.
  */
 export function check<T>(
   shape: Shape<T>,
@@ -53,7 +53,7 @@ export const count: Shape<number> = shape("a whole number from 0 on", (n) => Num
 export const positive: Shape<number> = shape("a whole number above 0", (n) => Number.isSafeInteger(n) && Number(n) > 0);
 /** Milliseconds or bytes. `Infinity` means no limit. */
 export const aboveZero: Shape<number> = shape("above 0", (value) => typeof value === "number" && value > 0);
-/** Only the type is checked here. `bytesOf` in client/kv.ts refuses malformed text. */
+/** Checks only the type. `bytesOf` in client/kv.ts rejects malformed strings. */
 export const textOrBytes: Shape<string | Uint8Array> = shape(
   "text or bytes",
   (value) => typeof value === "string" || isBytes(value),
@@ -74,12 +74,15 @@ export function func<T extends (...args: never) => unknown>(): Shape<T> {
   return shape("a function", (value) => typeof value === "function");
 }
 
-/** An object of a class is recognised by its methods. */
+/** Recognizes a class instance by its methods (duck typing). */
 export function having<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Shape<T> {
   return shape(what, (value) => isObject(value) && methods.every((name) => typeof value[name] === "function"));
 }
 
-/** The first argument of a call. If the caller has left it out, text or a function is in its place, and the error says so. */
+/**
+ * The first argument of a call. If the caller omitted it, a string or a function takes its position, and the error says
+ * so.
+ */
 export function leading<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Shape<T> {
   const own = having<T>(what, ...methods);
   return {
@@ -110,7 +113,7 @@ export function listOf<T>(each: Shape<T>): Shape<readonly T[]> {
   };
 }
 
-/** Any names of fields, all with values of one shape. */
+/** An object with arbitrary field names, whose values all match one schema. */
 export function recordOf<T>(each: Shape<T>): Shape<Readonly<Record<string, T>>> {
   return {
     faultOf: (value) => {
@@ -130,7 +133,7 @@ export function object<T extends object>(fields: Fields<T>, ...required: readonl
   return {
     faultOf: (value) => {
       if (!isObject(value) || Array.isArray(value)) return mustBe("an object", value);
-      // Options may inherit from others, so look at inherited fields too.
+      // Options may inherit from other objects, so check inherited fields too.
       for (const name in value) {
         const given = value[name];
         if (given === undefined) continue;
@@ -188,7 +191,7 @@ export function nearest(given: string, known: readonly string[]): string | undef
   return best;
 }
 
-/** How many letters of `a` must be added, removed, changed or swapped with a neighbour to make `b`. */
+/** The edit distance: how many insertions, deletions, substitutions or adjacent swaps turn `a` into `b`. */
 function editsBetween(a: string, b: string): number {
   let before: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, j) => j);

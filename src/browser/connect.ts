@@ -1,4 +1,4 @@
-/** `connect` for browsers, Deno, Bun and edge runtimes, over their own `WebSocket`. */
+/** `connect` for browsers, Deno, Bun and edge runtimes, over their built-in `WebSocket`. */
 import { check, object, type Shape } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
@@ -14,12 +14,12 @@ export type ConnectOptions = ConnectionOptions;
 
 const OPTIONS: Shape<ConnectOptions> = object(CONNECTION);
 
-/** Browsers deliver only whole messages, so a member that sends a large answer over a slow line seems to be silent. */
+/** Browsers deliver only complete messages, so a member that sends a large response over a slow link appears silent. */
 const KEEP_ALIVE_TIMEOUT_MS = 25_000;
 
 /**
- * Makes a client of a running cluster. It opens no connection before the first call. Throws `BAD_CONFIG`. Close the
- * client when you are done, or use `await using`.
+ * Creates a client of a running cluster. It connects lazily, on the first call. Throws `BAD_CONFIG`. Close the client
+ * when you are done, or use `await using`.
  */
 export function connect(options: ConnectOptions = {}): Promise<Client> {
   return connectHeard(options);

@@ -1,6 +1,6 @@
 /**
- * Replaces "@noble/hashes/sha2.js" in the build for browsers (scripts/build.mjs), to make it smaller. Only snapshots
- * need this library, and a browser has no file to save them in.
+ * A stub that replaces "@noble/hashes/sha2.js" in the browser build (scripts/build.mjs), to make it smaller. Only
+ * snapshots need this library, and a browser has no file to save them to.
  */
 import { badConfig } from "../base/errors.ts";
 

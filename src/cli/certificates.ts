@@ -1,6 +1,6 @@
 /**
- * A certificate authority, and certificates for the machines of a cluster. The build bundles the certificate library
- * into this file, so users need not install it.
+ * TLS certificate generation: a certificate authority (CA), and certificates for the hosts of a cluster. The build
+ * bundles the certificate library into this file, so users need not install it.
  */
 import "reflect-metadata";
 import { webcrypto } from "node:crypto";
@@ -30,11 +30,9 @@ import { replaceFile } from "./files.ts";
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const DAY_MS = 24 * 3_600_000;
 const CA_DAYS = 3_650;
-/** A certificate is valid from an hour before it was made, because the clock of another machine may be behind. */
+/** Certificates are backdated by an hour, to tolerate clock skew between hosts. */
 const EARLIER_MS = 3_600_000;
-/**
- * Every member's certificate is also valid for these names, so that commands and health checks on its own machine work.
- */
+/** Every member's certificate also covers these names, so that commands and health checks work over loopback. */
 const HERE = ["localhost", "127.0.0.1", "::1"];
 
 interface Authority {
@@ -44,8 +42,8 @@ interface Authority {
 }
 
 /**
- * Makes a certificate for each machine, and one for clients, each in a folder. Also makes the authority (`ca.crt`,
- * `ca.key`) if it is missing. A machine's first name is the name of its folder.
+ * Issues a certificate for each host, and one for clients, each in its own directory. Also creates the CA (`ca.crt`,
+ * `ca.key`) if it is missing. A host's directory is named after its first name.
  */
 export async function makeCertificates(
   dir: string,
@@ -60,8 +58,8 @@ export async function makeCertificates(
 }
 
 /**
- * The certificates that a member makes for itself with `--auto-tls` (for clients) and `--peer-auto-tls` (for members).
- * They are in `<data directory>-certs`.
+ * Generates a member's own certificates for `--auto-tls` (client connections) and `--peer-auto-tls` (peer connections).
+ * They are stored in `<data directory>-certs`.
  */
 export async function ownCertificates(
   dataDir: string,
@@ -75,7 +73,7 @@ export async function ownCertificates(
   const [certFile, keyFile] = ["crt", "key"].map((end) => join(dir, folder, `member.${end}`));
   return {
     ...(use.clients ? { certFile, keyFile } : {}),
-    // Each member has its own authority, which the other members cannot verify.
+    // Each member has its own CA, so its peers cannot verify its certificate.
     ...(use.members
       ? { peerCertFile: certFile, peerKeyFile: keyFile, peerClientCertAuth: false, insecureSkipVerify: true }
       : {}),
@@ -118,7 +116,8 @@ async function issue(
   days: number,
 ): Promise<void> {
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
-  // Members also connect to other members, so they get both uses. A client's certificate cannot pass for a member's.
+  // Members also dial their peers, so they get both key usages. A client certificate cannot be used to impersonate a
+  // member.
   const uses = [ExtendedKeyUsage.clientAuth, ...(whose === "member" ? [ExtendedKeyUsage.serverAuth] : [])];
   const extensions: Extension[] = [
     new BasicConstraintsExtension(false, undefined, true),

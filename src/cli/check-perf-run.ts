@@ -1,4 +1,4 @@
-/** Runs the load of `check perf`. Each client has its own connection and one write under way. */
+/** The load generator of `check perf`. Each client has its own connection and one write in flight. */
 import { randomFillSync } from "node:crypto";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
@@ -10,11 +10,11 @@ import { ProgressBar } from "./progress.ts";
 
 const KEY_BYTES = 256;
 const RANDOM_BYTES = 9;
-/** Random bytes are drawn for this many keys at once. One draw per key would cost more than the rest of a write. */
+/** Random bytes are generated for this many keys at once. One call per key would cost more than the rest of a write. */
 const KEYS_DRAWN = 1_000;
 const VALUE = new Uint8Array(1_024);
 const CLEANUP_MS = 30_000;
-/** So long that it never ends a write: the test measures how long writes take. */
+/** Long enough that no write times out, because the test measures write latency. */
 const NO_LIMIT_MS = 3_600_000;
 
 export interface PerfCheck {
@@ -38,15 +38,15 @@ export async function checkPerf(globals: Globals, check: PerfCheck): Promise<boo
     const bar = new ProgressBar((seconds) => String(Math.floor(seconds)));
     let seconds = 0;
     try {
-      // Closing a client ends its calls, so one listener is enough for all clients.
+      // Closing a client cancels its requests, so one abort listener covers all clients.
       signal.addEventListener("abort", () => {
         for (const each of clients) void each.close();
       });
       for (let i = 0; i < load.clients; i++) {
         const each = await connect(await connectionOf(globals));
         clients.push(each);
-        // The first read connects, and the second one moves to the leader. Otherwise the first second of the test would
-        // measure handshakes.
+        // Warm up: the first read connects, and the second one switches to the leader. Otherwise the first second of
+        // the test would measure handshakes.
         for (let i = 0; i < 2; i++) await each.get(prefix, { limit: 1, keysOnly: true, signal, timeoutMs });
       }
       const keys = new RandomKeys(prefix);
@@ -107,7 +107,7 @@ async function cleanUp(client: Client, { prefix, compact }: PerfCheck): Promise<
   }
 }
 
-/** Random bytes spread the writes over the whole key space. */
+/** Random keys spread the writes over the whole keyspace. */
 class RandomKeys {
   readonly #prefix: Uint8Array;
   readonly #drawn = new Uint8Array(KEYS_DRAWN * RANDOM_BYTES);

@@ -1,4 +1,4 @@
-/** The loads of `check perf`, and the verdict on their results, as in etcdctl (etcd-semantics 14.6). */
+/** The load profiles of `check perf` and its pass criteria, as in etcdctl (etcd-semantics 14.6). */
 
 export interface Load {
   /** Writes per second. */
@@ -17,8 +17,8 @@ export const LOADS: Readonly<Record<string, Load>> = {
 };
 
 /**
- * Lets clients write at the load's rate. While the cluster stalls, unused turns add up, so that the clients can catch
- * up afterwards. As with etcdctl, there are never more unused turns than clients.
+ * A token bucket that limits clients to the load's rate. Tokens accumulate while the cluster stalls, so that the
+ * clients can catch up afterwards. As in etcdctl, the burst size is the number of clients.
  */
 export class Rate {
   readonly #perMs: number;
@@ -45,7 +45,7 @@ export class Rate {
     });
   }
 
-  /** Lets those clients write whose turn has come. Call this often. */
+  /** Refills the bucket and wakes one waiting client per token. Call this often. */
   release(): void {
     const now = this.#now();
     this.#turns = Math.min(this.#most, this.#turns + (now - this.#at) * this.#perMs);
@@ -87,14 +87,14 @@ export class Latencies {
 
 export interface LoadFigures {
   readonly latencies: Latencies;
-  /** How often each error came. */
+  /** The count of each error message. */
   readonly errors: ReadonlyMap<string, number>;
   readonly seconds: number;
 }
 
 const SLOWEST_SECONDS = 0.5;
 const DEVIATION_SECONDS = 0.1;
-/** The cluster must reach this share of the load's rate. */
+/** The cluster must reach this fraction of the load's rate. */
 const SHARE = 0.9;
 
 /** The lines to print, and whether the cluster passes. */

@@ -1,5 +1,6 @@
 /**
- * `cluster.config.json`: its type, its schema, and how its settings are merged with flags, environment and defaults.
+ * The configuration file `cluster.config.json`: its type, its schema, and how it is merged with flags, environment
+ * variables and defaults.
  */
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import * as v from "valibot";
@@ -23,11 +24,11 @@ import {
   TLS_FLAGS,
 } from "./settings.ts";
 
-/** A member's name is also the name of its directory, so it must not contain parts of a path. */
+/** A member's name is also the name of its directory, so it must not contain path components. */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 const WS_URL = /^(?:ws|http)s?:\/\/(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+):[0-9]{1,5}$/;
 
-/** A schema for each setting in a table of settings.ts. */
+/** Builds a schema for each setting in a table of settings.ts. */
 function rows<K extends string, T>(
   table: Readonly<Record<K, string>>,
   schemaOf: (what: string, name: K) => T,
@@ -48,7 +49,7 @@ const count = (what: string, name: string) => {
   );
 };
 const yesOrNo = (what: string) => v.optional(v.pipe(v.boolean("must be true or false"), v.description(what)));
-/** An advertised address may have a path, because it may lead to a proxy. */
+/** An advertise URL may have a path, because it may point to a proxy. */
 const REACHED_URL = /^(?:ws|http)s?:\/\/[^/?#@\s]+(\/[^?#\s]*)?$/;
 const url = (what: string) => v.pipe(text, v.regex(WS_URL, "must look like ws://127.0.0.1:7400"), v.description(what));
 const reachedUrl = (what: string) =>
@@ -70,7 +71,7 @@ const MemberSchema = v.strictObject({
   dir: filled("This member's data directory. Default: <dir>/<name>."),
 });
 
-/** The paths are the same on every machine, and each machine has its own files there. */
+/** The paths are the same on every host, and each host has its own files there. */
 const TlsSchema = v.strictObject({
   ...rows(TLS_FILES, filled),
   ...rows(TLS_FLAGS, yesOrNo),
@@ -85,7 +86,7 @@ export interface MemberConfig {
   readonly dir?: string | undefined;
 }
 
-/** The content of `cluster.config.json`. The compiler compares it with the schema below. */
+/** The content of `cluster.config.json`. The compiler checks this type against the schema below. */
 export interface ClusterConfig extends ClusterSettings {
   readonly $schema?: string | undefined;
   readonly members: readonly MemberConfig[];
@@ -158,7 +159,7 @@ export interface ResolvedCluster {
   readonly insecure: boolean;
   readonly allowedOrigins: readonly string[] | undefined;
   readonly logLevel: LogLevel;
-  /** Settings for the members, without defaults. */
+  /** Member options, without defaults applied. */
   readonly options: Pick<ClusterSettings, MemberSetting>;
 }
 
@@ -175,7 +176,7 @@ function bad(file: string, what: string): never {
   throw new StoreError("BAD_CONFIG", { message: `${file}: ${what}` });
 }
 
-/** The name of the wrong field as a user would write it, such as `members[1].peerUrl`. */
+/** The path of the invalid field as a user would write it, such as `members[1].peerUrl`. */
 function fieldName(issue: v.BaseIssue<unknown>): string {
   let name = "";
   for (const item of issue.path ?? []) {
@@ -184,7 +185,7 @@ function fieldName(issue: v.BaseIssue<unknown>): string {
   return name;
 }
 
-/** Throws `BAD_CONFIG`, and names the first wrong field. `file` is for the message. */
+/** Throws `BAD_CONFIG`, naming the first invalid field. `file` is used in the error message. */
 export function parseClusterConfig(input: unknown, file: string): ClusterConfig {
   const parsed = v.safeParse(ClusterConfigSchema, input, { abortEarly: true });
   if (!parsed.success) {
@@ -204,7 +205,7 @@ export function parseClusterConfig(input: unknown, file: string): ClusterConfig 
   return parsed.output;
 }
 
-/** Rules that concern several fields. */
+/** Validates the rules that span several fields. */
 function checkTogether(config: ClusterConfig, file: string): void {
   const seen = new Map<string, string>();
   for (const [i, member] of config.members.entries()) {
@@ -281,7 +282,7 @@ export function memberUrls(
   return { clientUrl: clientUrl!, peerUrl: peerUrl! };
 }
 
-/** The members, with the addresses that they advertise. */
+/** The members with their advertise URLs. */
 export function membersReached(members: readonly MemberConfig[]): readonly StaticMember[] {
   return members.map(({ name, clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl }) => ({
     name,
@@ -290,16 +291,17 @@ export function membersReached(members: readonly MemberConfig[]): readonly Stati
   }));
 }
 
-/** A flag wins over the file, and the file over the defaults. */
+/** Precedence: flag, then file, then defaults. */
 export function memberNames(file: ClusterConfig | undefined, nodes: number | undefined): readonly string[] {
   const named = file?.members.map((member) => member.name) ?? [];
   const length = nodes ?? (named.length > 0 ? named.length : DEFAULT_NODES);
   return Array.from({ length }, (_, i) => named[i] ?? `n${i + 1}`);
 }
 
-/** Flags and environment win over the file, and the file over the defaults. */
+/** Precedence: flags and environment variables, then file, then defaults. */
 export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig | undefined): ResolvedCluster {
-  // Relative paths in a file start from the file's directory, those in a flag from the working directory.
+  // Relative paths in the file are resolved against the file's directory, and those in flags against the working
+  // directory.
   const base = overrides.config === undefined ? process.cwd() : dirname(resolve(overrides.config));
   const fromFile = (p: string | undefined) => (p === undefined ? undefined : isAbsolute(p) ? p : resolve(base, p));
   const fromFlag = (p: string | undefined) => (p === undefined ? undefined : resolve(p));
@@ -314,7 +316,8 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
       laidOut || given === undefined
         ? memberUrls(overrides.basePort ?? DEFAULT_BASE_PORT, i + 1, tls?.certFile !== undefined)
         : given;
-    // A directory in the command line moves the whole cluster, even if the file names directories for single members.
+    // A directory given on the command line moves the whole cluster, even if the file names directories for single
+    // members.
     const own = overrides.dir === undefined ? fromFile(given?.dir) : undefined;
     return { ...addresses, name, dir: own ?? join(dir, name) };
   });
@@ -341,7 +344,7 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
 
 type Resolve = (path: string | undefined) => string | undefined;
 
-/** A flag wins over the file. Paths become absolute. */
+/** Flags override the file. Paths become absolute. */
 function mergeTls(
   flags: MemberTls = {},
   fromFlag: Resolve,
@@ -364,7 +367,7 @@ export function toClusterConfig({ options, ...shared }: ResolvedCluster): Cluste
   return { ...shared, insecure: shared.insecure || undefined, ...options };
 }
 
-/** The command that starts one member of the file, from any folder. */
+/** The command that starts one member of the file, from any working directory. */
 export function startCommand(name: string, file: string): string {
   return typedAnywhere(`quorate server --name ${name} --config ${quoted(resolve(file))}`);
 }
@@ -379,7 +382,7 @@ export function writeRunConfig(cluster: ResolvedCluster): string {
   return file;
 }
 
-/** Reads the cluster secret, without the line break that editors add to the file. */
+/** Reads the cluster secret, without the trailing newline that editors add. */
 export function readSecret(file: string): string {
   const text = readFile(file, `the secret file ${file}`).trim();
   if (text === "") throw new StoreError("BAD_CONFIG", { message: `the secret file ${file} is empty` });

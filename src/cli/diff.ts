@@ -1,6 +1,6 @@
 /**
- * Compares the keys of two clusters while others may write to them. Keys that differ are read again a little later,
- * because a mirror is always a little behind.
+ * Compares the keys of two clusters while clients may write to them. Keys that differ are read again a little later,
+ * because a mirror always lags slightly.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { compareBytes, concatBytes, encodeUtf8, equalBytes } from "../base/bytes.ts";
@@ -16,8 +16,8 @@ import type { CallLimits } from "./globals.ts";
 
 /**
  * How the second cluster differs from the first. "missing": it does not have the key. "extra": only it has the key.
- * "lease": only one cluster has the key on a lease. A mirror does not copy keys on leases, so a key that is missing for
- * this reason is also "lease".
+ * "lease": the key is attached to a lease in only one cluster. A mirror does not copy leased keys, so a key that is
+ * missing for this reason is also "lease".
  */
 export type Difference = "missing" | "extra" | "value" | "lease";
 
@@ -28,7 +28,7 @@ export interface KeyDifference {
 
 export interface Counted {
   readonly keys: number;
-  /** Keys that are on a lease. */
+  /** Keys that are attached to a lease. */
   readonly leased: number;
 }
 
@@ -41,7 +41,7 @@ export interface Comparison {
 }
 
 export interface PairsOptions {
-  /** Only keys that begin with this. */
+  /** Compare only keys with this prefix. */
   readonly prefix: Uint8Array;
   readonly call: CallLimits;
   readonly onProgress: (compared: number, about: number) => void;
@@ -52,20 +52,20 @@ export interface ComparisonOptions extends PairsOptions {
   readonly settleMs: number;
 }
 
-/** With so many differences, the clusters are clearly no copies of each other. Then no key is read again. */
+/** With this many differences, the clusters are clearly not copies of each other, so no key is rechecked. */
 export const LISTED_MAX = 10_000;
 /**
- * A running `quorate mirror` keeps this key in the copy. The comparison ignores it. It begins with the prefix that the
- * mirror copies, because the mirror's user may have no right to other keys.
+ * The marker key that a running `quorate mirror` keeps in the destination. The comparison ignores it. It begins with
+ * the mirrored prefix, because the mirror's user may have no permission for other keys.
  */
 export const markOf = ({ prefix }: Pick<PairsOptions, "prefix">): Uint8Array =>
   concatBytes([prefix, encodeUtf8("quorate/mirror")]);
 const LOOK_MS = 200;
 const PATIENCE_MS = 60_000;
-/** Keys that are read again in one request. */
+/** How many keys are rechecked in one request. */
 const LOOKS = 32;
 
-/** The keys of one cluster. While the caller looks at one page, the next one is read. */
+/** A cursor over the keys of one cluster. It prefetches the next page while the caller consumes the current one. */
 class Side {
   readonly #pages: AsyncGenerator<Response<RangeResult>, void, undefined>;
   #coming: Promise<IteratorResult<Response<RangeResult>, void>>;
@@ -77,14 +77,15 @@ class Side {
 
   constructor(client: Client, { prefix, call }: PairsOptions) {
     this.#mark = markOf({ prefix });
-    // Each page shows the newest revision. The first one may be compacted before a long comparison ends.
+    // Read each page at the latest revision, because the first page's revision may be compacted during a long
+    // comparison.
     this.#pages = pagesOf(rangeRequest(prefix, { prefix: true }), (page) =>
       patiently(client, call, () => client.request({ ...page, revision: undefined }, call)),
     );
     this.#coming = this.#read();
   }
 
-  /** Returns the next key-value, without moving on. `take` moves on. */
+  /** Returns the next key-value without advancing. `take` advances. */
   async peek(): Promise<KeyValue | undefined> {
     while (this.#at === this.#page.length) {
       const { value } = await this.#coming;
@@ -112,7 +113,7 @@ class Side {
 
 function differenceOf(from: KeyValue | undefined, to: KeyValue | undefined): Difference | undefined {
   if (from === undefined) return to === undefined ? undefined : "extra";
-  // A mirror does not copy keys on leases.
+  // A mirror does not copy leased keys.
   if (to === undefined) return from.lease === 0n ? "missing" : "lease";
   if (!equalBytes(from.value, to.value)) return "value";
   return (from.lease === 0n) === (to.lease === 0n) ? undefined : "lease";
@@ -125,7 +126,7 @@ export interface Pair {
   readonly to: KeyValue | undefined;
 }
 
-/** All keys of both clusters, in order. */
+/** A merge join of the keys of both clusters, in key order. */
 export class Pairs {
   readonly #options: PairsOptions;
   readonly #from: Client;
@@ -196,7 +197,7 @@ async function stillDifferent(
   const left: KeyDifference[] = [];
   for (let i = 0; i < found.length; i += LOOKS) {
     const keys = found.slice(i, i + LOOKS).map(({ key }) => key);
-    // A write between the two reads looks like a difference. The caller reads such keys again.
+    // A write between the two reads looks like a difference. The caller rechecks such keys.
     const theirs = await read(to, keys, call);
     const mine = await read(from, keys, call);
     keys.forEach((key, at) => {
@@ -228,7 +229,7 @@ async function read(
   }
 }
 
-/** A temporary error must not end a long comparison. */
+/** Retries a read, so that a transient error does not abort a long comparison. */
 async function patiently<T>(client: Client, { signal }: CallLimits, read: () => Promise<T>): Promise<T> {
   const until = performance.now() + PATIENCE_MS;
   for (;;) {

@@ -11,13 +11,13 @@ export const EXIT = {
   interrupted: 5,
   io: 6,
   badArguments: 128,
-  /** Nobody reads the output any more. In this case SIGPIPE ends etcdctl, and a shell reports this code. */
+  /** The reader of stdout has closed the pipe. SIGPIPE kills etcdctl in this case, and a shell reports this code. */
   unread: 141,
 } as const;
 
 export type Exit = keyof typeof EXIT;
 
-/** Ends the command with this message. It is thrown, so that open clients and sessions are closed first. */
+/** Fails the command with this message. It is thrown, so that open clients and sessions are closed first. */
 export class CommandError extends Error {
   override readonly name = "CommandError";
   readonly exit: Exit;
@@ -32,7 +32,7 @@ export function fail(exit: Exit, message: string): never {
   throw new CommandError(exit, message);
 }
 
-/** Ends the command without a message, because everything was said already. */
+/** Exits without an error message, because the command has already printed its output. */
 export class Ended extends Error {
   override readonly name = "Ended";
   readonly exitCode: number;
@@ -54,14 +54,17 @@ export function exitCodeOf(error: unknown): number {
   return EXIT[(StoreError.is(error) ? EXIT_OF[error.code] : undefined) ?? "error"];
 }
 
-/** Turns the commands in a text into commands that people can type. A command on a line of its own works in any folder. */
+/**
+ * Rewrites the `quorate` commands in a text so that the user can run them as shown. A command on its own line works in
+ * any directory.
+ */
 export function typed(text: string): string {
   return text
     .replaceAll(/^( *)(quorate \S.*)$/gm, (_, indent: string, command: string) => indent + typedAnywhere(command))
     .replaceAll(/(?<=`|\$ )quorate (?=\S)/g, `${ownCommand().word} `);
 }
 
-/** What to do about errors whose own text does not say it. */
+/** Hints for errors whose message does not say what to do. */
 const REMEDIES: Partial<Record<string, string>> = {
   UNAVAILABLE:
     "start it again in the folder where it ran, because its data is there, or name other members with --endpoints; `quorate cluster` starts a new cluster",
@@ -75,17 +78,17 @@ const REMEDIES: Partial<Record<string, string>> = {
     "start the members that are down: `quorate endpoint health --cluster` names them; if one lost its data, `quorate member replace NAME`",
 };
 
-/** Tells the user how to start a missing member again. Without this advice, the user may start a new, empty cluster. */
+/** A hint on how to restart a missing member. Without it, the user might start a new, empty cluster. */
 function restartOf({ details: { missingMembers: names } }: StoreError): string | undefined {
   if (names === undefined) return undefined;
   const name = String(names).split(",")[0]!;
-  // A member that was added and never ran has no name, but only an address.
+  // A member that was added but never started has no name, only an address.
   if (name.includes("://"))
     return "start the new member as `quorate member add` has said. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
   return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/operations/deployment.md#the-majority-is-gone`;
 }
 
-/** The error's text. etcd's texts about logins do not say what to do. */
+/** The error's message, with hints added to etcd's authentication errors, which do not say what to do. */
 export function textOf(error: unknown): string {
   return messageOf(error)
     .replace(NO_LOGIN, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
@@ -95,16 +98,19 @@ export function textOf(error: unknown): string {
     );
 }
 
-/** The error's text on one line, with what to do about it. */
+/** The error's message on one line, with a hint on what to do. */
 export function reasonOf(error: unknown): string {
   const text = textOf(error);
   const remedy = StoreError.is(error) ? (restartOf(error) ?? REMEDIES[error.code]) : undefined;
-  // The parser of arguments begins its texts with "error: ", and adds a second line.
+  // The argument parser prefixes its messages with "error: ", and adds a second line.
   const line = text.replace(/^error: /, "").replace(/\s*\n\s*/g, " ");
   return typed(remedy === undefined ? line : `${line} (${remedy})`);
 }
 
-/** Like `reasonOf`, for errors that end a member or keep it from starting. docs/operations/troubleshooting.md explains their codes. */
+/**
+ * Like `reasonOf`, for errors that stop a member or keep it from starting. docs/operations/troubleshooting.md explains
+ * their codes.
+ */
 export function memberReasonOf(error: unknown): string {
   return StoreError.is(error) ? `[${error.code}] ${reasonOf(error)}` : reasonOf(error);
 }

@@ -1,4 +1,4 @@
-/** Files that the user names. If one cannot be read or written, the command ends with the exit code for I/O. */
+/** File I/O for paths that the user gives. If a read or write fails, the command exits with the I/O exit code. */
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { readText } from "../platform/node/files.ts";
@@ -12,12 +12,12 @@ function io<T>(what: string, work: () => T): T {
   }
 }
 
-/** `what` is for the message. */
+/** `what` describes the file in the error message. */
 export function readFile(file: string, what: string = file): string {
   return io(`read ${what}`, () => readText(file));
 }
 
-/** Replaces the file in one step, because a running member may read it at any moment. */
+/** Replaces the file atomically, because a running member may read it at any moment. */
 export function replaceFile(file: string, text: string, mode: number): void {
   io(`write ${file}`, () => {
     mkdirSync(dirname(file), { recursive: true, mode: 0o700 });

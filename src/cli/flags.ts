@@ -1,4 +1,6 @@
-/** The flags of `get`, `put`, `del` and `watch`, also for lines that are typed into `txn` and `watch`. */
+/**
+ * The flags of `get`, `put`, `del` and `watch`. They also apply to the input lines of `txn` and interactive `watch`.
+ */
 import { Command } from "commander";
 import { wholeNumber, withPlainSwitches } from "./globals.ts";
 
@@ -83,7 +85,7 @@ export function addWatchFlags<C extends Command>(command: C): C {
     .option("--progress-notify", "print progress notifications: the revision that the watch has reached");
 }
 
-/** Reads a line that the user typed into a command. Throws an error that says what is wrong. */
+/** Parses an input line of an interactive command. Throws a descriptive error if it is invalid. */
 export function parseTyped(words: readonly string[], addFlags: (command: Command) => Command): Command {
   const command = addFlags(new Command())
     .argument("[words...]")

@@ -1,6 +1,6 @@
 /**
- * The output formats of each command. The format is checked before anything is sent. Otherwise a write could happen,
- * and its result could not be printed.
+ * The output formats of each command. The format is validated before any request is sent. Otherwise a write could
+ * succeed although its response cannot be printed.
  */
 import type { Command } from "commander";
 import { fail } from "./exit.ts";
@@ -21,16 +21,16 @@ const PRINTED: Readonly<Record<string, readonly Format[]>> = {
   ...{ cluster: TEXT, status: TEXT, server: TEXT, "move-leader": TEXT, check: TEXT, diff: TEXT, version: TEXT },
 };
 
-/** Ends the command if it does not have the requested format. */
+/** Fails the command if it does not support the requested format. */
 export function formatOf(command: Command): Format {
   const path: string[] = [];
   for (let each = command; each.parent !== null; each = each.parent) path.unshift(each.name());
   const printed = PRINTED[path.join(" ")] ?? PRINTED[path[0]!] ?? USUAL;
-  // A variable in the environment is meant for all commands, so commands that only print text ignore it.
+  // An environment variable applies to all commands, so commands that only print text ignore it.
   if (printed === TEXT && command.getOptionValueSourceWithGlobals("writeOut") !== "cli") return "simple";
   const requested: string = command.optsWithGlobals().writeOut;
   const format = FORMATS.find((each) => each === requested);
-  // etcdctl's texts and exit code.
+  // etcdctl's error messages and exit code.
   if (format === undefined) {
     fail("badFeature", `unsupported output format "${requested}" (simple, table or json)`);
   }

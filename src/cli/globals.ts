@@ -1,4 +1,4 @@
-/** The flags that all client commands share, and how these commands open a client. */
+/** The global flags of all client commands, and how these commands open a client. */
 import { setMaxListeners } from "node:events";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { StoreError } from "../base/errors.ts";
@@ -20,11 +20,11 @@ export interface Globals {
   readonly hex: boolean;
   readonly dialTimeoutMs: number;
   readonly commandTimeoutMs: number;
-  /** Set if one of the flags for certificates is given. */
+  /** Set if any TLS flag is given. */
   readonly tls: ClientTls | undefined;
-  /** Without a password, the user is asked for it. */
+  /** Without a password, the command prompts for it. */
   readonly user: { readonly name: string; readonly password?: string | undefined } | undefined;
-  /** A JSON Web Token to log in with instead of a password. */
+  /** A JSON Web Token to authenticate with, instead of a password. */
   readonly token: string | undefined;
 }
 
@@ -33,12 +33,12 @@ export interface CallLimits {
   readonly signal: AbortSignal;
 }
 
-/** After one of these signals, the command first closes its sessions, which releases its locks. */
+/** On these signals the command first closes its sessions, which releases its locks. */
 const ENDING: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"];
 
 const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 
-/** Reads a duration as Go and etcdctl write it: 5s, 500ms, 1m30s. Returns milliseconds. */
+/** Parses a duration in the syntax of Go and etcdctl: 5s, 500ms, 1m30s. Returns milliseconds. */
 export function parseDuration(text: string): number {
   if (!/^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$/.test(text)) {
     throw new InvalidArgumentError("Write a duration such as 5s, 500ms or 1m30s.");
@@ -65,7 +65,7 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
   };
 }
 
-/** Parses a flag that takes true or false. With `false`, a flag can override a `true` from the configuration file. */
+/** Parses a boolean flag. With `false`, a flag can override a `true` from the configuration file. */
 export function yesOrNo(text: string): boolean {
   if (text === "true" || text === "1") return true;
   if (text === "false" || text === "0") return false;
@@ -79,7 +79,7 @@ export function commaList(text: string): readonly string[] {
   return items;
 }
 
-/** The variable to read: `QUORATE_<NAME>`, or etcdctl's if only that one is set. */
+/** The environment variable to read: `QUORATE_<NAME>`, or `ETCDCTL_<NAME>` if only that one is set. */
 export function variable(name: string): string {
   const [own, etcdctl] = [`QUORATE_${name}`, `ETCDCTL_${name}`];
   return process.env[own] === undefined && process.env[etcdctl] !== undefined ? etcdctl : own;
@@ -89,7 +89,7 @@ function isSet(name: string): boolean {
   return /^(1|t|true)$/i.test(process.env[variable(name)] ?? "");
 }
 
-/** A flag that all client commands share. etcdctl has the same ones. */
+/** A global flag of all client commands. etcdctl has the same ones. */
 function shared(flags: string, description: string): Option {
   const option = new Option(flags, description);
   return option.env(variable(constantCase(option.name())));
@@ -123,7 +123,7 @@ export function addGlobalOptions(program: Command): void {
 }
 
 export function userOf(given: Readonly<Record<string, string | undefined>>): Globals["user"] {
-  // A secret from a file often ends with a line break.
+  // A secret from a file often ends with a newline.
   const [user = "", password = ""] = [given.user, given.password].map((text) => text?.replace(/\r?\n$/, ""));
   if (user === "") {
     if (password === "") return undefined;
@@ -134,7 +134,10 @@ export function userOf(given: Readonly<Record<string, string | undefined>>): Glo
   return colon < 0 ? { name: user } : hidden({ name: user.slice(0, colon), password: user.slice(colon + 1) });
 }
 
-/** Everybody on this machine can read the arguments of a process, for example with `ps`. So hide the password there. */
+/**
+ * Redacts the password in the process title, because every local user can read a process's arguments, for example with
+ * `ps`.
+ */
 function hidden<T extends { readonly password: string }>(user: T): T {
   const words = process.argv.join(" ");
   if (user.password !== "" && words.includes(user.password)) process.title = words.replaceAll(user.password, "***");
@@ -171,8 +174,8 @@ export function globalsOf(command: Command): Globals {
 }
 
 /**
- * Opens a client for `use`, and closes it afterwards. Ctrl-C ends the command with etcdctl's exit code. If the program
- * that reads the output ends, as `head` does, the command ends without a message.
+ * Opens a client for `use`, and closes it afterwards. On Ctrl-C the command exits with etcdctl's exit code. On a broken
+ * pipe, as with `head`, it exits without a message.
  */
 export async function withClient<T>(
   globals: Globals,
@@ -192,7 +195,8 @@ export async function withClient<T>(
   process.stdout.on("error", onUnread);
   try {
     const { connect } = await import("../node/connect.ts");
-    // etcdctl does not number its writes either. Numbers would cost a second log entry, to register the client.
+    // etcdctl's writes have no sequence numbers either. They would cost a second log entry, to register the client
+    // session.
     const client = await connect({ ...(await connectionOf(globals)), endpoints, exactlyOnce: false, log: silent });
     let result: T;
     try {
@@ -204,7 +208,7 @@ export async function withClient<T>(
     return result;
   } catch (error) {
     if (isUnread) throw new Ended(EXIT.unread);
-    // If the command ran another program, the exit code of that program counts.
+    // If the command ran a child process, keep the child's exit code.
     if (interrupt.signal.aborted && !(error instanceof Ended)) fail("interrupted", "interrupted");
     throw error;
   } finally {
@@ -214,23 +218,26 @@ export async function withClient<T>(
 }
 
 /**
- * For commands that would wait for ever: first asks one member for the list of members, so that a mistyped address is
- * an error. If there is no majority, a warning names the missing members.
+ * For commands that would otherwise wait forever: first requests the member list from one member, so that a mistyped
+ * address is an error. If there is no quorum, a warning names the missing members.
  */
 export async function reach(client: Client, call: CallLimits): Promise<void> {
   await client.members.list({ ...call, linearizable: false });
   void warnOfMissing(client, call);
 }
 
-/** For commands that say whether the cluster runs. All other calls wait until it does, as long as their time allows. */
+/**
+ * Fails fast if no endpoint is reachable, for commands that report whether the cluster is running. All other requests
+ * wait for the cluster until they time out.
+ */
 export async function requireRunning(client: Client, endpoints: readonly string[], call: CallLimits): Promise<void> {
   await Promise.any(endpoints.map((endpoint) => client.status(endpoint, call))).catch(({ errors }: AggregateError) => {
-    // Any other error is an answer of a member.
+    // Any other error is a response from a member.
     if (errors.every((error) => StoreError.is(error, "UNAVAILABLE"))) throw errors[0];
   });
 }
 
-/** Warns if the majority is gone. */
+/** Warns if the quorum is lost. */
 export async function warnOfMissing(client: Client, call: CallLimits): Promise<void> {
   const error: unknown = await client.members.list(call).catch((error: unknown) => error);
   if (StoreError.is(error) && "missingMembers" in error.details) {
@@ -238,10 +245,10 @@ export async function warnOfMissing(client: Client, call: CallLimits): Promise<v
   }
 }
 
-/** By user. */
+/** Password prompts, by user name. */
 const prompted = new Map<string, Promise<string>>();
 
-/** Asks for the password if it is not known yet. */
+/** Prompts for the password if it is not known yet. */
 export async function connectionOf({
   endpoints,
   tls,
@@ -254,7 +261,7 @@ export async function connectionOf({
   if (token !== undefined) fail("badArguments", "give either --auth-jwt-token or --user");
   let { password } = user;
   if (password === undefined) {
-    // A command with several clients asks once.
+    // A command with several clients prompts only once.
     const asked =
       prompted.get(user.name) ?? askHidden(prompted.size === 0 ? "Password: " : `Password of ${user.name}: `);
     prompted.set(user.name, asked);
@@ -263,7 +270,7 @@ export async function connectionOf({
   return { ...always, username: user.name, password };
 }
 
-/** Reads a line from the terminal without showing it. `otherwise` is the error if there is no terminal. */
+/** Reads a line from the terminal without echo. `otherwise` is the error message if there is no terminal. */
 export async function askHidden(
   question: string,
   otherwise: string = "--user has no password: write --user name:password",
@@ -284,7 +291,7 @@ export async function askHidden(
   }
 }
 
-/** Sends one request and prints its answer. `about` has what the answer does not contain. */
+/** Sends one request and prints its response. `about` has the details that the response does not contain. */
 export async function ask(globals: Globals, request: Request, about?: About): Promise<void> {
   await withClient(globals, async (client, call) => print(globals, await client.request(request, call), about));
 }
@@ -294,13 +301,13 @@ export async function print(globals: Globals, response: Response, about?: About)
   process.stdout.write(formatResponse(response, { ...globals, ...about }));
 }
 
-/** The words after "--". The parser returns them together with the words before. */
+/** The arguments after "--". The parser does not separate them from those before. */
 export function afterDashes(argv: readonly string[] = process.argv): readonly string[] {
   const dashes = argv.indexOf("--");
   return dashes < 0 ? [] : argv.slice(dashes + 1);
 }
 
-/** At a terminal, first says that it waits for `what`. */
+/** At a terminal, first prompts for `what`. */
 export async function readStdin(what: string): Promise<Uint8Array> {
   if (process.stdin.isTTY) process.stderr.write(`type ${what}, and press Ctrl-D twice at its end\n`);
   const chunks: Buffer[] = [];
@@ -312,14 +319,14 @@ export async function readStdin(what: string): Promise<Uint8Array> {
   return Buffer.concat(chunks);
 }
 
-/** Variables that quorate reads, and those that change nothing here. */
+/** Environment variables that quorate reads, and those that it can safely ignore. */
 const KNOWN =
   /^ETCDCTL_(ENDPOINTS|CERT|KEY|CACERT|WRITE_OUT|HEX|DIAL_TIMEOUT|COMMAND_TIMEOUT|WATCH_KEY|WATCH_RANGE_END|USER|PASSWORD|AUTH_JWT_TOKEN|API|DEBUG|INSECURE_.*)$/;
 
 function refuseVariables(): void {
   for (const [name, value] of Object.entries(process.env)) {
     if (!name.startsWith("ETCDCTL_") || value === "" || KNOWN.test(name)) continue;
-    // quorate cannot look up members in DNS. If it ignored this, a command could write to the wrong cluster.
+    // quorate has no DNS discovery. If it ignored this variable, a command could write to the wrong cluster.
     if (/^ETCDCTL_DISCOVERY_SRV(_NAME)?$/.test(name)) {
       fail("badArguments", `${name} is set, but name the members with --endpoints; unset it`);
     }
@@ -336,7 +343,7 @@ function setting(flag: string, value: string, description: string): Option {
 
 const constantCase = (flag: string): string => flag.toUpperCase().replaceAll("-", "_");
 
-/** A command, with short ways to declare what most commands have. */
+/** A `Command` with shorthands for common declarations. */
 export class QuorateCommand extends Command {
   override createCommand(name?: string): QuorateCommand {
     return new QuorateCommand(name);
@@ -346,17 +353,17 @@ export class QuorateCommand extends Command {
     return this.command(usage).description(description);
   }
 
-  /** Adds a flag that has a variable too. */
+  /** Adds a flag that can also be set by an environment variable. */
   setting(flag: string, value: string, description: string, parse: (text: string) => unknown = String): this {
     return this.addOption(setting(flag, value, description).argParser(parse));
   }
 
-  /** A setting that must be one of these words. */
+  /** A setting that must be one of `words`. */
   choice(flag: string, value: string, description: string, words: readonly string[]): this {
     return this.addOption(setting(flag, value, description).choices(words));
   }
 
-  /** A setting that is true or false. The flag alone means true. */
+  /** A boolean setting. The flag alone means true. */
   switch(flag: string, description: string): this {
     return this.addOption(setting(flag, "[bool]", description).preset("true").argParser(yesOrNo));
   }
@@ -366,13 +373,15 @@ export class QuorateCommand extends Command {
     return this.addHelpText("after", typed(`\nExample:\n${lines.map((line) => `  ${line}`).join("\n")}`));
   }
 
-  /** `use` gets the flags that all client commands share, then this command's arguments, and then its own flags. */
+  /** `use` gets the global flags, then this command's arguments, and then its own flags. */
   run<Given extends readonly unknown[]>(use: (globals: Globals, ...given: Given) => Promise<void>): this {
     return this.action((...given) => use(globalsOf(this), ...(given.slice(0, -1) as unknown as Given)));
   }
 }
 
-/** Rewrites `--prefix=true` to `--prefix`, and leaves out `--prefix=false`. Go's flags, and so etcdctl's, allow both. */
+/**
+ * Rewrites `--prefix=true` to `--prefix`, and removes `--prefix=false`. Go's flag syntax, and so etcdctl, allows both.
+ */
 export function withPlainSwitches(words: readonly string[], options: readonly Option[]): readonly string[] {
   const switches = options.flatMap(({ long, required, optional }) => (required || optional ? [] : [long]));
   const dashes = words.indexOf("--");

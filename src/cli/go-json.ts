@@ -1,7 +1,6 @@
 /**
- * Writes messages as etcdctl does with `-w json`: Go's JSON of etcd's structures (etcd-semantics 14.3). The names and
- * the order of the fields come from the rows of each message. The JSON of etcd's gateway differs: there, numbers are
- * text.
+ * The output of `-w json`, as etcdctl prints it: Go's JSON encoding of etcd's structs (etcd-semantics 14.3). Field
+ * names and order come from each message's field table. etcd's JSON gateway differs: it encodes numbers as strings.
  */
 import { formatId } from "../base/ids.ts";
 import { RESPONSE_HEADER } from "../protocol/common-messages.ts";
@@ -10,13 +9,13 @@ import type { ResponseHeader } from "../protocol/key-value.ts";
 import { RESULTS } from "../protocol/request-table.ts";
 import type { OpResult, Response, Result } from "../protocol/responses.ts";
 
-/** Undefined fields are left out. */
+/** Undefined fields are omitted. */
 export type Json = bigint | number | string | boolean | null | readonly Json[] | JsonObject;
 export interface JsonObject {
   readonly [name: string]: Json | undefined;
 }
 
-/** 64-bit integers stay exact, and characters that a browser could take for markup are escaped. */
+/** 64-bit integers stay exact, and HTML-sensitive characters are escaped. */
 export function goJson(value: Json): string {
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null) {
@@ -37,7 +36,7 @@ function isList(value: Json): value is readonly Json[] {
   return Array.isArray(value);
 }
 
-/** Go leaves out empty values, but not empty structures. */
+/** Go's `omitempty`: omits empty values, but not empty structs. */
 export function some(value: Json | undefined): Json | undefined {
   return value && (!isList(value) || value.length > 0) ? value : undefined;
 }
@@ -46,7 +45,7 @@ export function base64(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
 }
 
-/** `hexIds`: the ids of members and clusters are hexadecimal text. */
+/** With `hexIds`, member and cluster ids are hexadecimal strings. */
 export function responseJson({ header, result }: Response, hexIds?: boolean): JsonObject {
   const first = { header: headerJson(header, hexIds) };
   return { ...first, ...resultJson(result, hexIds), ...first };
@@ -67,10 +66,10 @@ interface Place {
   readonly field: Field<never>;
 }
 
-/** Sorted once for each kind of message, because a range has many key-values. */
+/** Sorted once per message type and cached, because a range has many key-values. */
 const places = new Map<FieldRows, readonly Place[]>();
 
-/** Fields that only quorate has are left out. */
+/** Omits the fields that only quorate has. */
 function placesOf(rows: FieldRows): readonly Place[] {
   const found = Object.entries(rows).flatMap(([property, row]) => {
     if (!("length" in row)) return [];

@@ -1,8 +1,8 @@
-/** Quotes text as Go does, because etcdctl does. */
+/** Go's string quoting, which etcdctl uses. */
 import { isUtf8 } from "node:buffer";
 import { decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
 
-/** The letter after a backslash, and the character that both stand for. */
+/** Maps the letter after a backslash to the character that the escape stands for. */
 const ESCAPES: Readonly<Record<string, string>> = {
   ...{ a: "\u0007", b: "\b", f: "\f", n: "\n", r: "\r", t: "\t", v: "\v", "\\": "\\", '"': '"' },
 };
@@ -54,8 +54,8 @@ const NUMERIC: Readonly<Record<string, { readonly digits: number; readonly byte:
 };
 
 /**
- * Reads the quoted text that begins at `start`. `end` is after the closing quote. Returns `undefined` if the text is
- * malformed.
+ * Parses the quoted string that begins at `start`. `end` is the position after the closing quote. Returns `undefined`
+ * if the string is malformed.
  */
 export function unquote(text: string, start: number): { readonly bytes: Uint8Array; readonly end: number } | undefined {
   if (text[start] !== '"') return undefined;

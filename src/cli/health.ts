@@ -1,4 +1,4 @@
-/** `doctor` and `top`: ask the members for their figures, and print what is wrong. */
+/** `doctor` and `top`: fetch the members' stats, run the health checks, and print the issues. */
 import { setTimeout as delay } from "node:timers/promises";
 import { StoreError } from "../base/errors.ts";
 import { endpointUrl } from "../client/addresses.ts";
@@ -21,7 +21,7 @@ export async function examine(globals: Globals): Promise<void> {
   if (found.length > 0) throw new Ended(EXIT.error);
 }
 
-/** The findings, with commands that people can type here. */
+/** The health issues, with commands that the user can run as shown. */
 function troubles(members: readonly MemberVitals[], asked?: readonly string[]): readonly Finding[] {
   return findings(members, asked).map((found) => ({
     ...found,
@@ -31,7 +31,7 @@ function troubles(members: readonly MemberVitals[], asked?: readonly string[]): 
 }
 
 /**
- * Asks each endpoint, because a member that is cut off sees the others as down. Returns the answer in which the most
+ * Queries each endpoint, because a partitioned member sees the others as down. Returns the response in which the most
  * members are up.
  */
 async function bestView(globals: Globals): Promise<readonly MemberVitals[]> {
@@ -49,7 +49,7 @@ async function bestView(globals: Globals): Promise<readonly MemberVitals[]> {
   );
   const answers = views.flatMap((view) => (view.status === "fulfilled" ? [view.value] : []));
   if (answers.length === 0) {
-    // A refused login or a wrong certificate says nothing about the cluster, so report that error instead of findings.
+    // An authentication or TLS failure says nothing about the cluster, so report that error instead of health issues.
     const refusal = views.find((view) => view.status === "rejected" && !isSilence(view.reason));
     if (refusal?.status === "rejected") throw refusal.reason;
   }
@@ -67,7 +67,7 @@ export async function follow(globals: Globals, count: number): Promise<void> {
   const isScreen = stdout.isTTY && count > 1;
   const quit = new AbortController();
   const onKey = (key: Buffer): void => {
-    // In raw mode Ctrl-C is a key too.
+    // In raw mode, Ctrl-C arrives as a key press.
     if (["q", "\u0003"].includes(key.toString())) quit.abort();
   };
   if (stdin.isTTY && count > 1) stdin.setRawMode(true).on("data", onKey);

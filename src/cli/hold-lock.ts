@@ -1,4 +1,7 @@
-/** `lock` and `elect` hold a lock or a leadership until Ctrl-C, until a command ends, or until the session is lost. */
+/**
+ * The implementation of `lock` and `elect`. They hold a lock or leadership until Ctrl-C, until the child command exits,
+ * or until the session is lost.
+ */
 import { onceAborted } from "../base/abort.ts";
 import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -13,8 +16,8 @@ import { runCommand } from "./subprocess.ts";
 
 const ELECTION_TTL = 60;
 /**
- * The command gets SIGTERM when only this part of the TTL is left, or `WARNING_MOST_MS` if that is less. The part is
- * small, because a fail-over delays renewals, and a delay alone must not end the command.
+ * The command gets SIGTERM when only this fraction of the TTL is left, or `WARNING_MOST_MS` if that is less. The
+ * fraction is small, because a failover delays lease renewals, and a delay alone must not terminate the command.
  */
 const WARNING_PART = 0.2;
 const WARNING_MOST_MS = 5_000;
@@ -35,7 +38,7 @@ export async function holdLock(globals: Globals, name: string, words: readonly s
         await untilOver(signal, lost);
       }
     } catch (error) {
-      // Throw this error, not a later one of the unlock. The lock ends with the session anyway.
+      // Throw this error, not a later one from the unlock. Closing the session releases the lock anyway.
       if (!lost.aborted) await mutex.unlock().catch(() => {});
       throw error;
     }
@@ -67,14 +70,14 @@ export async function listenTo(globals: Globals, name: string): Promise<void> {
         await print(globals, { header, result: { kind: "range", revision, kvs: [kv], more: false, count: 1 } });
       }
     } catch (error) {
-      // As in etcdctl, Ctrl-C is the normal way to stop listening.
+      // As in etcdctl, Ctrl-C is the normal way to stop observing.
       if (!signal.aborted) throw error;
     }
   });
 }
 
 /**
- * Opens a session for `use`, and closes it at the end. If the session is lost, the command ends with the text
+ * Opens a session for `use`, and closes it afterwards. If the session is lost, the command fails with the message
  * `expired`.
  */
 async function holding(
@@ -95,8 +98,8 @@ async function holding(
 }
 
 /**
- * Waits for `turn`. If there is a terminal, prints who has the lock or leads meanwhile. A job without a terminal waits
- * in silence, because cron would mail the line.
+ * Waits for `turn`. At a terminal, prints the current lock holder or leader meanwhile. A job without a terminal waits
+ * silently, because cron would mail the line.
  */
 async function waiting(
   client: Client,
@@ -113,7 +116,7 @@ async function waiting(
     // The keys of etcdctl's locks have empty values.
     process.stderr.write(`waiting: ${whose(first.text() || "another client")}\n`);
   };
-  // If the cluster cannot be reached, `turn` reports the error.
+  // If the cluster is unreachable, `turn` reports the error.
   if (process.stderr.isTTY) void tell().catch(() => {});
   try {
     await turn;
@@ -122,7 +125,7 @@ async function waiting(
   }
 }
 
-/** Prints the held key as `get` would. If the key no longer exists, fails with the text `lost`. */
+/** Prints the held key as `get` would. If the key no longer exists, fails with the message `lost`. */
 async function show(
   globals: Globals,
   client: Client,
@@ -142,7 +145,7 @@ function untilOver(...signals: readonly AbortSignal[]): Promise<void> {
   });
 }
 
-/** When this returns, no process of the command runs any more, so somebody else may take the lock. */
+/** Returns only after all processes of the command have exited, so the lock is then safe to release. */
 async function runLocked(mutex: Mutex, words: readonly string[], lost: AbortSignal): Promise<void> {
   const { session } = mutex;
   const { clock } = session.client.host;

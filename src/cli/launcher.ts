@@ -1,4 +1,7 @@
-/** `quorate cluster`: runs real members in processes of their own, and watches them until they end. */
+/**
+ * The launcher behind `quorate cluster`: runs each member in its own process, and supervises the processes until they
+ * exit.
+ */
 import { type ChildProcess, fork } from "node:child_process";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { rm, rmdir } from "node:fs/promises";
@@ -37,11 +40,11 @@ import { firstTaken, urlFromHere } from "./ports.ts";
 import type { ClusterOverrides } from "./settings.ts";
 
 export interface LaunchOptions extends Omit<ClusterOverrides, "basePort"> {
-  /** 0 takes a free block of ports. */
+  /** 0 picks a free block of ports. */
   readonly basePort?: number | undefined;
   readonly restart: boolean;
   readonly json: boolean;
-  /** Makes certificates in the data directory at each start, and encrypts all connections. */
+  /** Generates certificates in the data directory at each start, and uses TLS for all connections. */
   readonly makeCertificates: boolean;
 }
 
@@ -63,21 +66,21 @@ const ASK_MS = 1_000;
 const RESTART_BACKOFF_MAX_MS = 5_000;
 /** V8's default. */
 const ENGINE_THREADS_MAX = 4;
-/** How long to wait for an answer at an address of the last run. Another program may listen there now. */
+/** The timeout for probing an address of the previous run. Another process may listen there now. */
 const ANSWER_MS = 5_000;
-/** Each start makes new certificates. */
+/** Each start generates new certificates. */
 const CERTIFICATE_DAYS = 365;
-/** V8's room for new objects (the size of a semi-space), in MiB. */
+/** The size of V8's young generation (one semi-space), in MiB. */
 const YOUNG_MIB = 8;
-/** V8 does not collect the whole heap before the heap and its buffers together have this size, in MiB. */
+/** V8 runs no major GC before the heap and its buffers together reach this size, in MiB. */
 const WHOLE_HEAP_MIB = 64;
 /**
- * A setting for glibc's allocator. By default, most threads have an arena of their own, which keeps the memory that the
- * thread freed. With two arenas for all threads, a member takes 30 to 40 MB less.
+ * Tunes glibc's allocator. By default, most threads have their own arena, which retains the memory that the thread
+ * freed. With two arenas for all threads, a member uses 30 to 40 MB less.
  */
 const ALLOCATOR = { MALLOC_ARENA_MAX: "2" };
 
-/** Errors that a restart does not cure. */
+/** Permanent errors, which a restart does not fix. */
 const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
   "WAL_CORRUPT",
   "STATE_CORRUPT",
@@ -92,13 +95,13 @@ const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
 const MAJORITY_MS = 10_000;
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
-/** Returns after a signal has stopped the cluster. Throws if the cluster cannot start, or ends by itself. */
+/** Returns after a signal has stopped the cluster. Throws if the cluster cannot start, or exits by itself. */
 export async function runCluster(options: LaunchOptions): Promise<void> {
   const file = options.config === undefined ? undefined : readClusterConfig(options.config);
   const cluster = await layOut(options, file);
   refuseOpenListeners(cluster);
   const isNew = !existsSync(cluster.dir);
-  // Without this lock, two commands that start at the same moment would each start some of the members.
+  // Without this lock, two concurrent launchers would each start some of the members.
   const lock = await new NodeDisk(cluster.dir).lock();
   try {
     await refuseRunning(cluster.dir, cluster.tls);
@@ -118,11 +121,12 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
     }
     await new Launcher(cluster, writeRunConfig(cluster), options).run();
   } finally {
-    // A refused command leaves no new directory behind.
+    // A failed start leaves no new directory behind.
     const isUnused = isNew && !holdsMember(cluster.dir);
     if (isUnused && !isWindows) rmSync(cluster.dir, { recursive: true, force: true });
     await lock.close();
-    // Windows cannot delete a lock that is held. So this fails if another command has taken the directory meanwhile.
+    // Windows cannot delete a lock file that is held. So this fails if another launcher has locked the directory
+    // meanwhile.
     if (isUnused && isWindows) {
       await rm(join(cluster.dir, LOCK), { recursive: true })
         .then(() => rmdir(cluster.dir))
@@ -132,9 +136,10 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
 }
 
 /**
- * Takes the settings from the command, or else from its file. If neither has a token, takes the token of the last run.
- * Without a file, also takes the members' names and the certificates of the last run. With `--base-port 0`, takes the
- * ports of the last run if it had as many members and the ports are free, or else other free ports.
+ * Resolves the settings from the command line, or else from the configuration file. If neither has a cluster token,
+ * reuses that of the previous run. Without a file, also reuses the previous run's member names and certificates. With
+ * `--base-port 0`, reuses the previous run's ports if it had as many members and the ports are free, or else picks
+ * other free ports.
  */
 async function layOut(options: LaunchOptions, file: ClusterConfig | undefined): Promise<ResolvedCluster> {
   const { dir } = resolveCluster({ ...options, basePort: DEFAULT_BASE_PORT }, file);
@@ -174,12 +179,14 @@ function earlierRun(dir: string): ClusterConfig | undefined {
   return existsSync(file) ? readClusterConfig(file) : undefined;
 }
 
-/** Refuses if a member of the last run still runs: this command would overwrite the file that holds its settings. */
+/**
+ * Fails if a member of the previous run is still running, because this command would overwrite its configuration file.
+ */
 async function refuseRunning(dir: string, tls: MemberTls | undefined): Promise<void> {
   const earlier = earlierRun(dir);
   if (earlier === undefined) return;
   for (const { clientUrl } of earlier.members) {
-    // Another program may listen on this port now. If the new cluster needs the port, a later check says so.
+    // Another process may listen on this port now. If the new cluster needs the port, a later check reports that.
     if ((await firstTaken([clientUrl])) === undefined || !(await isMember(urlFromHere(clientUrl), tls))) continue;
     throw new StoreError("DATA_DIR_IN_USE", {
       message: `quorate: the data directory is in use: a member answers at ${clientUrl}, an address of the cluster in ${dir} (or another cluster has taken its ports); stop that cluster first, or give another --dir`,
@@ -187,7 +194,7 @@ async function refuseRunning(dir: string, tls: MemberTls | undefined): Promise<v
   }
 }
 
-/** Whether a member listens at this address. Also true if no answer comes in time, because a member may be busy. */
+/** Whether a member listens at this address. Also true if the request times out, because the member may be busy. */
 async function isMember(url: string, tls: MemberTls | undefined): Promise<boolean> {
   const { connect } = await import("../node/connect.ts");
   const times = { dialTimeoutMs: 2 * ANSWER_MS, timeoutMs: ANSWER_MS };
@@ -203,7 +210,9 @@ async function isMember(url: string, tls: MemberTls | undefined): Promise<boolea
   );
 }
 
-/** Refuses unprotected public addresses. Members check this too, but only after their directories were created. */
+/**
+ * Rejects unprotected non-loopback listeners. Members check this too, but only after their directories were created.
+ */
 function refuseOpenListeners({ members, secretFile, insecure, tls }: ResolvedCluster): void {
   const secret = secretFile === undefined ? undefined : readSecret(secretFile);
   for (const { name, clientUrl, peerUrl } of members) {
@@ -211,7 +220,7 @@ function refuseOpenListeners({ members, secretFile, insecure, tls }: ResolvedClu
   }
 }
 
-/** Refuses to mix two clusters in one directory. */
+/** Fails if the directory belongs to a different cluster. */
 function refuseOtherCluster(cluster: ResolvedCluster, earlier: ClusterConfig | undefined, nodes?: number): void {
   if (earlier === undefined || !earlier.members.some(({ dir }) => dir !== undefined && holdsMember(dir))) return;
   const names = earlier.members.map(({ name }) => name);
@@ -227,12 +236,12 @@ function refuseOtherCluster(cluster: ResolvedCluster, earlier: ClusterConfig | u
   });
 }
 
-/** Whether the directory has a member's data, even damaged data. A lock alone is no data. */
+/** Whether the directory has a member's data, even corrupt data. A lock file alone does not count. */
 function holdsMember(dir: string): boolean {
   return existsSync(dir) && readdirSync(dir).some((name) => name !== LOCK);
 }
 
-/** A member's process, through all its restarts. */
+/** A member's process, across restarts. */
 interface Slot {
   readonly name: string;
   readonly dir: string;
@@ -241,9 +250,9 @@ interface Slot {
   child: ChildProcess | undefined;
   up: MemberUp | undefined;
   failed: MemberFailed | undefined;
-  /** How often the process was started again since the member was last up. */
+  /** The number of restarts since the member was last up. */
   failures: number;
-  /** The member has ended, and this command does not start it again. */
+  /** The member has exited, and the launcher does not restart it. */
   isOut: boolean;
 }
 
@@ -252,16 +261,16 @@ class Launcher {
   readonly #configFile: string;
   readonly #o: LaunchOptions;
   readonly #slots: Slot[];
-  /** Aborted when all members are to stop. */
+  /** Aborted when the cluster begins to shut down. */
   readonly #stopping = new AbortController();
-  /** No member has data yet, so all of them must start. */
+  /** The cluster is bootstrapping: no member has data yet, so all of them must start. */
   readonly #begins: boolean;
   #announced = false;
   /** A member has died since the ready line, and `#reportMajority` has not yet seen that writes work. */
   #hasLost = false;
   /** Aborted when a member dies. */
   #loss = new AbortController();
-  /** The user was told that nobody can write. */
+  /** The launcher has reported that writes are unavailable. */
   #isStuck = false;
   #error: Error | undefined;
   #allEnded: () => void = () => {};
@@ -275,7 +284,7 @@ class Launcher {
       name,
       dir,
       peerUrl: advertisePeerUrl ?? peerUrl,
-      // Nobody can connect to 0.0.0.0.
+      // A client cannot connect to 0.0.0.0.
       clientUrl: urlFromHere(clientUrl),
       ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isOut: false },
     }));
@@ -309,7 +318,7 @@ class Launcher {
     // An argument would override what the user has set in NODE_OPTIONS.
     const given = (process.env.NODE_OPTIONS ?? "").replaceAll("_", "-");
     const engine = engineOptions(this.#slots.length).filter((option) => !given.includes(option.split("=")[0]!));
-    // The member runs as this process does: Node.js runs the build, tsx runs the source.
+    // The member runs the same way as this process: the build under Node.js, or the source under tsx.
     const child = fork(mainFile(), ["server", "--launched", "--name", slot.name, "--config", this.#configFile], {
       stdio: ["ignore", 2, 2, "ipc"],
       env: memberEnvironment(),
@@ -329,7 +338,7 @@ class Launcher {
       }
     });
     child.once("error", (error) => this.#giveUp(error));
-    // Not "exit": if the process could not start, that event never comes. It may also come before the last message.
+    // Not "exit", which never fires if the process could not start, and may fire before the last message.
     child.once("close", (code, signal) => this.#ended(slot, code, signal));
   }
 
@@ -372,7 +381,7 @@ class Launcher {
     delay(wait, undefined, { signal: this.#stopping.signal })
       .then(
         () => this.#start(slot),
-        () => {}, // Stopping.
+        () => {}, // The cluster is shutting down.
       )
       .finally(() => {
         this.#restartsPending -= 1;
@@ -395,7 +404,7 @@ class Launcher {
     this.#stop();
   }
 
-  /** Stops one member after the other, so that a leader can hand over to a member that still runs. */
+  /** Stops the members one by one, so that a leader can transfer leadership to a member that is still running. */
   #stop(): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
@@ -421,9 +430,9 @@ class Launcher {
   }
 
   /**
-   * Waits until the members agree on a leader, and then prints the ready line to stdout. Programs that start a cluster
-   * wait for this line. Afterwards, starts each member that had lost its data as soon as somebody has added it to the
-   * cluster again.
+   * Waits until the members agree on a leader, and then prints the ready line to stdout. Scripts that start a cluster
+   * wait for this line. Afterwards, starts each member that had lost its data as soon as it is added to the cluster
+   * again.
    */
   async #watchCluster(): Promise<void> {
     const { connect } = await import("../node/connect.ts");
@@ -445,8 +454,8 @@ class Launcher {
             const leader = await agreedLeader(client, up, signal);
             if (leader !== undefined) this.#announce(leader, up);
           }
-          // A member that lost its data waits until somebody adds it to the cluster again. So count a member without
-          // data as lost after a while. In a new cluster no member has data, so this rule does not apply.
+          // A member that lost its data waits until it is added to the cluster again. So count a member without data as
+          // lost after a while. This does not apply to a new cluster, where no member has data.
           const isLate = performance.now() > partlyAt;
           const lost = this.#slots.filter((slot) => slot.isOut || (isLate && !this.#begins && !holdsMember(slot.dir)));
           if (!this.#announced && lost.length > 0 && up.length > 0 && up.length + lost.length === this.#slots.length) {
@@ -454,7 +463,7 @@ class Launcher {
           }
         }
       } catch {
-        // A member is still starting, or has just ended. The next round asks again.
+        // A member is still starting, or has just exited. The next iteration retries.
       }
       if (!this.#announced && performance.now() > reportAt) {
         reportAt += STILL_WAITING_MS;
@@ -489,11 +498,11 @@ class Launcher {
   }
 
   /**
-   * Tells the user, after a member has died, whether writes still work. To find out, asks for a linearizable list of
-   * members, which needs a majority.
+   * After a member has died, reports whether writes still work. It probes with a linearizable member list, which needs
+   * a quorum.
    */
   async #reportMajority(client: Client): Promise<void> {
-    // If another member dies meanwhile, the next round starts again.
+    // If another member dies meanwhile, the next iteration starts over.
     const signal = AbortSignal.any([this.#stopping.signal, this.#loss.signal]);
     const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
     const count = async () => {
@@ -508,7 +517,7 @@ class Launcher {
     const now = await count();
     if (signal.aborted) return;
     const wasStuck = this.#isStuck;
-    // Report a missing majority now: the call below allows for an election, and so fails only after seconds.
+    // Report a lost quorum now. The request below allows for an election, so it takes seconds to fail.
     if (!now.hasMajority && !wasStuck) {
       this.#isStuck = true;
       say(`nobody can write now: ${now.text}`);
@@ -529,7 +538,7 @@ class Launcher {
     this.#isStuck = false;
   }
 
-  /** Starts members that lost their data, once somebody has added them to the cluster again. */
+  /** Starts members that lost their data, once they have been added to the cluster again. */
   async #refill(client: Client): Promise<void> {
     const out = this.#slots.filter((slot) => slot.isOut && slot.child === undefined && !holdsMember(slot.dir));
     if (out.length === 0) return;
@@ -545,7 +554,7 @@ class Launcher {
     }
   }
 
-  /** If the lost members leave no majority, ends everything and prints how to rescue the data. */
+  /** If the lost members leave no quorum, stops the cluster and prints the steps for disaster recovery. */
   async #requireMajority(client: Client, up: readonly Slot[], lost: readonly Slot[]): Promise<void> {
     const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
     const { left, voters } = votersWithout(members, lost);
@@ -567,7 +576,7 @@ class Launcher {
   }
 }
 
-/** All members listen on this machine, so one certificate serves them all. */
+/** All members listen on this host, so one certificate serves them all. */
 const ON_THIS_MACHINE = "localhost";
 
 function certificatesIn(dir: string): MemberTls {
@@ -579,12 +588,12 @@ function certificatesIn(dir: string): MemberTls {
   };
 }
 
-/** A member's certificate is valid for both sides of a connection. */
+/** A member's certificate is also valid as a client certificate. */
 function asClient({ trustedCaFile, certFile, keyFile }: MemberTls = {}): ClientTls {
   return { trustedCaFile, certFile, keyFile };
 }
 
-/** How many members vote, and how many of them are not in `lost`. */
+/** The number of voters, and how many of them are not in `lost`. */
 function votersWithout(
   members: readonly Member[],
   lost: readonly Slot[],
@@ -614,15 +623,15 @@ function mainFile(): string {
 }
 
 /**
- * V8 options with which the members share the machine well.
+ * V8 options for several members that share one host.
  *
- * Threads: V8 starts four for each member. On a small machine they would take every processor from the event loops.
+ * Worker threads: V8 starts four per member. On a small host they would starve the event loops of CPU.
  *
- * Room for new objects: half of V8's default. A collection stops the event loop for 2 to 5 ms with 16 MiB, and for
- * about 1 ms with 8 MiB.
+ * Young generation: half of V8's default. A minor GC pauses the event loop for 2 to 5 ms with 16 MiB, and for about 1
+ * ms with 8 MiB.
  *
- * Size of the whole heap: a member with few keys has a heap of 20 MiB. Under load, V8 would collect all of it twice a
- * second, because the member's buffers come and go. That takes a tenth of the processor time of a put.
+ * Initial old space: a member with few keys has a heap of 20 MiB. Under load, V8 would run a major GC twice a second,
+ * because the member allocates many short-lived buffers. That costs a tenth of the CPU time of a put.
  */
 export function engineOptions(members: number): string[] {
   const threads = Math.floor(availableParallelism() / members);
@@ -631,8 +640,8 @@ export function engineOptions(members: number): string[] {
 }
 
 /**
- * The launcher has merged quorate's variables into the members' configuration file, so members must not read them
- * again.
+ * The launcher has merged quorate's environment variables into the members' configuration file, so members must not
+ * read them again.
  */
 export function memberEnvironment(own: NodeJS.ProcessEnv = process.env): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv = { ...ALLOCATOR, ...own };

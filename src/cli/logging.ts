@@ -1,7 +1,4 @@
-/**
- * Logs go to stderr: JSON lines for programs, or readable lines on a terminal. By default only warnings and errors
- * appear.
- */
+/** Logging to stderr: JSON lines, or human-readable lines on a terminal. By default only warnings and errors appear. */
 import { styleText } from "node:util";
 import { pino } from "pino";
 import type { Logger } from "../platform/log.ts";
@@ -10,7 +7,7 @@ import type { LogLevel } from "./settings.ts";
 const COLOURS = { debug: "gray", info: "green", warn: "yellow", error: "red", fatal: "red" } as const;
 type LevelName = keyof typeof COLOURS;
 
-/** Turns a line of pino's into `12:34:56.789 WARN n1 the message key=value`. */
+/** Formats a pino line as `12:34:56.789 WARN n1 the message key=value`. */
 export function readable(line: string, colour: boolean): string {
   const { level, time, name, msg, err, finding, ...rest } = JSON.parse(line) as Record<string, unknown>;
   const label = String(level) as LevelName;
@@ -26,12 +23,12 @@ export function readable(line: string, colour: boolean): string {
   return `${clock} ${colour ? styleText(COLOURS[label] ?? "white", shown) : shown} ${name} ${msg}${facts.join("")}${reason}\n`;
 }
 
-/** What to do about a finding, which is a problem of the cluster. A finding that has ended has no advice. */
+/** What to do about a health issue. An issue that is resolved has no advice. */
 function adviceOf({ action, command, on }: Readonly<Record<string, unknown>>): string {
   return action === undefined ? "" : `. ${action} ${on === undefined ? "Run" : `On ${on}, run`}: ${command}`;
 }
 
-/** With `forPeople`, the lines are readable text even if stderr is no terminal. */
+/** With `forPeople`, the lines are human-readable even if stderr is not a terminal. */
 export function createLogger(level: LogLevel, name: string, forPeople: boolean = false): Logger {
   const terminal = process.stderr.isTTY === true;
   const colour = terminal && process.env.NO_COLOR === undefined;
@@ -39,7 +36,7 @@ export function createLogger(level: LogLevel, name: string, forPeople: boolean =
     {
       level,
       base: { name },
-      // Not milliseconds, because people also read these lines, in `journalctl`.
+      // ISO time instead of Unix time, because operators also read these lines in `journalctl`.
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
       serializers: { error: pino.stdSerializers.err },

@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
- * The `quorate` command. The build bundles its modules into a few files (`scripts/build.mjs`), because loading them one
- * by one takes longer than the start of Node.js.
+ * The entry point of the `quorate` command. The build bundles its modules into a few files (`scripts/build.mjs`),
+ * because loading them one by one takes longer than starting Node.js.
  */
 import { createRequire } from "node:module";
 
@@ -39,7 +39,7 @@ async function run(args: readonly string[]): Promise<number> {
   const isBuilt = existsSync(at("../cjs/run.js"));
   const wantsModules = process.execArgv.some((option) => WANTS_MODULES.test(option)) && existsSync(at("run.js"));
   if (!isBuilt || wantsModules) return (await import("./run.ts")).main(args);
-  require("../node.cjs"); // refuses releases of Node.js that are too old
+  require("../node.cjs"); // rejects Node.js versions that are too old
   useCompileCache();
   return (require("../cjs/run.js") as Run).main(args);
 }

@@ -1,6 +1,6 @@
 /**
- * Runs one member as a process. A member that was started by hand obeys signals. A member that the launcher
- * (launcher.ts) has started obeys the launcher, and ends when the launcher has died.
+ * Runs one member as a process. A member that was started by hand stops on signals. A member that the launcher
+ * (launcher.ts) has started stops when the launcher requests it, or when the launcher dies.
  */
 import { spawn } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
@@ -22,15 +22,15 @@ export interface MemberPlace {
   readonly dir: string;
 }
 
-/** Sent to the launcher as soon as the member listens. There may be no majority yet. */
+/** Sent to the launcher as soon as the member listens. There may be no quorum yet. */
 export interface MemberUp extends MemberPlace {
   readonly event: "up";
 }
 
-/** The lines of `server --json`: "waiting" while there is no majority, then "ready". */
+/** The lines of `server --json`: "waiting" while there is no quorum, then "ready". */
 export type MemberEvent = StartProgress & MemberPlace;
 
-/** A waiting member needs a majority of the members in `majorityOf`. */
+/** A waiting member needs a quorum of the members in `majorityOf`. */
 type StartProgress =
   | { readonly event: "ready" }
   | { readonly event: "waiting"; readonly majorityOf: readonly string[] };
@@ -44,7 +44,10 @@ export interface MemberFailed {
   readonly exitCode: number;
 }
 
-/** The launcher's order. `handOver` is false for the last running member, because nobody could take its leadership. */
+/**
+ * The launcher's stop request. `handOver` is false for the last running member, because no member is left to take over
+ * leadership.
+ */
 export interface StopMember {
   readonly command: "stop";
   readonly handOver: boolean;
@@ -98,8 +101,8 @@ export async function runMember(run: MemberRun): Promise<void> {
 }
 
 /**
- * If the cluster must add the member again, the text has the commands for this. It also names the data directory,
- * because the user may have started the member with the wrong one.
+ * The error message, with the recovery commands if the member must be added to the cluster again. It also names the
+ * data directory, because the user may have started the member with the wrong one.
  */
 function withSteps(error: unknown, { node: { dir = "" }, launched }: MemberRun): string {
   if (!StoreError.is(error)) return memberReasonOf(error);
@@ -107,9 +110,9 @@ function withSteps(error: unknown, { node: { dir = "" }, launched }: MemberRun):
   const { why, command } = error.details;
   if (command === undefined) return memberReasonOf(error) + (error.status === "DATA_LOSS" ? place : "");
   const isDamaged = error.code === "WAL_CORRUPT" || error.code === "STATE_CORRUPT";
-  // A damaged directory certainly belongs to this member, so tell the user to delete it. An empty one may be the
-  // wrong directory. Without a majority, `command` fails, and the directory may be the last copy of the data. Then
-  // `&&` prevents `rm`. The shells of Windows have no common way to write that.
+  // A corrupt directory certainly belongs to this member, so advise deleting it. An empty one may be the wrong
+  // directory. Without a quorum, `command` fails, and the directory may be the last copy of the data. Then `&&`
+  // prevents `rm`. Windows shells have no common syntax for that.
   const removal = isWindows ? `\nOnly if that succeeds, delete ${quoted(dir)}.` : ` &&\n  rm -r ${quoted(dir)}`;
   return [
     `[${error.code}] ${why}${isDamaged ? "" : place}:`,
@@ -127,14 +130,15 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
   const waiting = new AbortController();
   const opening = Node.open({
     ...run.node,
-    // The launcher's own messages are plain text on the same stream, so a launched member logs readable lines too.
+    // The launcher's own messages are plain text on the same stream, so a launched member logs human-readable lines
+    // too.
     log: createLogger(run.logLevel, run.name, run.launched),
     signal: waiting.signal,
   });
   const first = await Promise.race([opening.then((node) => ({ node })), stopped.then(() => undefined)]);
   if (first === undefined) {
-    // The member was stopped while it waited for the others. It has acknowledged nothing, so there is nothing to hand
-    // over.
+    // The member was stopped while it waited for its peers. It has acknowledged nothing, so no leadership transfer is
+    // needed.
     waiting.abort();
     const late = await opening.catch(() => undefined);
     await late?.close({ handOver: false });
@@ -168,7 +172,8 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
 }
 
 /**
- * Tells systemd that the member is ready, for a unit of type "notify". Node.js cannot open that kind of socket itself.
+ * Notifies systemd that the member is ready, for a unit of type "notify". Node.js cannot open that kind of socket
+ * itself.
  */
 function notifySystemd(): void {
   if (process.env.NOTIFY_SOCKET === undefined) return;
@@ -187,7 +192,7 @@ function sayAsText(event: MemberEvent): void {
   process.stderr.write(`${name} ${what}: clients ${clientUrl}${peers}\n`);
 }
 
-/** Reports that the member waits for a majority, and then that it serves. */
+/** Reports that the member is waiting for a quorum, and then that it is ready. */
 async function tell(node: Node, say: (event: StartProgress) => void): Promise<void> {
   if (node.leader === undefined) {
     const names = node.members.map(({ name, peerUrls }) => name || peerUrls.join()).sort();
@@ -198,7 +203,7 @@ async function tell(node: Node, say: (event: StartProgress) => void): Promise<vo
   say({ event: "ready" });
 }
 
-/** Resolves with false if the member ends first. */
+/** Waits for a quorum. Resolves with false if the member stops first. */
 async function hasMajority(node: Node): Promise<boolean> {
   await using client = node.client();
   for (;;) {
@@ -207,7 +212,7 @@ async function hasMajority(node: Node): Promise<boolean> {
       return true;
     } catch (error) {
       if (StoreError.is(error, "NOT_SUPPORTED_FOR_LEARNER")) {
-        // A learner cannot ask for a majority, so wait until it follows a leader.
+        // A learner rejects this request, so wait until it follows a leader.
         if (node.leader !== undefined) return true;
         await delay(LEARNER_POLL_MS);
       } else if (!StoreError.is(error, "TIMEOUT") && !StoreError.is(error, "DEADLINE_EXCEEDED")) return false;
@@ -217,7 +222,7 @@ async function hasMajority(node: Node): Promise<boolean> {
 
 function listen(launched: boolean, stop: (how: Stop) => void): void {
   if (launched) {
-    // Ctrl-C and a closed terminal reach the whole process group. The launcher decides what its members do.
+    // Ctrl-C and a closed terminal signal the whole process group. The launcher decides when its members stop.
     process.on("SIGINT", () => {});
     process.on("SIGHUP", () => {});
     process.on("SIGTERM", () => stop({ handOver: true }));
@@ -237,8 +242,8 @@ function listen(launched: boolean, stop: (how: Stop) => void): void {
 }
 
 /**
- * Calls `stop` at the first signal, and `kill` at the second. npm repeats Ctrl-C, so a signal within half a second
- * after the first does not count.
+ * Calls `stop` on the first signal, and `kill` on the second. npm forwards Ctrl-C a second time, so a signal within
+ * half a second of the first does not count.
  *
  * `nohup` makes a process ignore SIGHUP, but Node.js undoes that. So a process without a terminal ignores SIGHUP here.
  */

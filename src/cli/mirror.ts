@@ -1,6 +1,6 @@
 /**
- * Keeps one cluster a copy of another: first it writes every key that differs, and then each change. It leaves out keys
- * on leases, because their sessions exist only in the original.
+ * Mirroring from a source cluster to a destination: first writes every key that differs, and then replicates each
+ * change. It skips leased keys, because their sessions exist only in the source.
  */
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { equalBytes, toByteString } from "../base/bytes.ts";
@@ -16,18 +16,20 @@ import { fail, textOf } from "./exit.ts";
 import type { CallLimits } from "./globals.ts";
 
 export interface MirrorOptions extends PairsOptions {
-  /** Allows a copy that already has keys. Keys that the original does not have are deleted from the copy. */
+  /**
+   * Allows a destination that already has keys. Keys that the source does not have are deleted from the destination.
+   */
   readonly replace: boolean;
-  /** Called after each full comparison, with the number of keys in the copy. */
+  /** Called after each full sync, with the number of keys in the destination. */
   readonly onCopied: (keys: number) => void;
-  /** Called after a temporary error. The mirror tries again. */
+  /** Called after a transient error. The mirror then retries. */
   readonly onTrouble: (why: string) => void;
 }
 
-/** etcd allows 128 operations in a transaction, and one of them writes the mark (see `Copy`). */
+/** etcd allows 128 operations in a transaction, and one of them writes the marker key (see `Copy`). */
 const CHANGES_MAX = 127;
 const CHANGES_BYTES = 1 << 20;
-/** If a mirror is killed, its mark expires after this number of seconds. */
+/** If a mirror is killed, its marker key expires after this many seconds. */
 const TTL = 10;
 const AGAIN_MS = 500;
 
@@ -37,7 +39,7 @@ interface CopiedChange {
   readonly value: Uint8Array | undefined;
 }
 
-/** Runs until it is interrupted, or until an error that is not temporary. */
+/** Runs until it is interrupted, or until an error that is not retryable. */
 export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
   const { prefix, call, replace, onCopied, onTrouble } = options;
   const { kvs } = await to.get(prefix, { ...call, prefix: true, limit: 2, keysOnly: true });
@@ -52,7 +54,7 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
     try {
       await using copy = await Copy.open(to, options);
       const { header, kvs } = await from.get(mark, call);
-      // A mirror would delete the locks of this cluster, and copy its own writes for ever.
+      // Mirroring a cluster to itself would delete its locks, and copy the mirror's own writes forever.
       if (kvs.some(copy.isOwn)) fail("badArguments", "--from and --to are the same cluster");
       const pairs = new Pairs(from, to, options);
       for await (const { key, from: original, to: there } of pairs) {
@@ -69,7 +71,7 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
       if (call.signal.aborted) return;
       const isMissed = StoreError.is(error, "COMPACTED") || StoreError.is(error, "SESSION_LOST");
       if (!isMissed && !isTemporary(error, to)) throw error;
-      // The next comparison finds the changes that were missed.
+      // The next full sync picks up the changes that were missed.
       onTrouble(textOf(error));
       await delay(AGAIN_MS);
     }
@@ -81,17 +83,17 @@ function movable(kv: KeyValue | undefined): Uint8Array | undefined {
 }
 
 /**
- * Writes changes to the copy. Each transaction also rewrites the mark (`markOf`), and fails if somebody else has changed
- * it. So a transaction that is sent twice is applied once, and a second mirror cannot write.
+ * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key (`markOf`). So a
+ * retried transaction is applied only once, and a second mirror is fenced off.
  */
 class Copy implements AsyncDisposable {
   readonly #to: Client;
   readonly #options: MirrorOptions;
   readonly #session: Session;
   readonly #mark: Uint8Array;
-  /** The revision at which the mark was last written. */
+  /** The mod revision of the marker key. */
   #writtenAt = 0;
-  /** The newest change of each key. Older ones are not written. */
+  /** The latest change of each key. Older ones are not written. */
   readonly #changes = new Map<string, CopiedChange>();
   #bytes = 0;
 
@@ -103,7 +105,7 @@ class Copy implements AsyncDisposable {
   }
 
   static async open(to: Client, options: MirrorOptions): Promise<Copy> {
-    // If the answer to the grant is lost, the lease expires by itself.
+    // If the grant's response is lost, the lease expires by itself.
     const session = await persist(to, options, (call) => Session.open(to, { ttl: TTL, ...call }));
     const copy = new Copy(to, options, session);
     try {
@@ -115,7 +117,7 @@ class Copy implements AsyncDisposable {
     }
   }
 
-  /** Whether this mirror has written the mark. */
+  /** Whether this mirror wrote the marker key. */
   readonly isOwn = (mark: KeyValue): boolean => mark.lease === this.#session.lease;
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -167,8 +169,8 @@ class Copy implements AsyncDisposable {
   }
 
   /**
-   * Writes a change that fits into a request of its own, but not into a transaction, which also has the mark. The
-   * transactions before and after it show that no other mirror has written meanwhile.
+   * Writes a change that fits into its own request, but not into a transaction with the marker key. The transactions
+   * before and after it prove that no other mirror has written meanwhile.
    */
   async #writeAlone({ key, value }: CopiedChange): Promise<void> {
     await this.#commit([]);
@@ -190,7 +192,7 @@ class Copy implements AsyncDisposable {
           .if(compare.modRevision(this.#mark, "=", this.#writtenAt))
           .then(op.put(this.#mark, "", { lease }), ...changes)
           .commit();
-        // An earlier attempt may have been applied, and only its answer was lost.
+        // An earlier attempt may have been applied, and only its response was lost.
         const mark = written.succeeded ? written.revision : await this.#ownMark(call);
         if (mark !== undefined) {
           this.#writtenAt = mark;
@@ -203,8 +205,8 @@ class Copy implements AsyncDisposable {
   }
 
   /**
-   * The revision at which this mirror has written the mark, or `undefined` if it has not written the mark yet. Throws
-   * `SESSION_LOST` if the mark has expired, or now belongs to another mirror.
+   * The revision at which this mirror wrote the marker key, or `undefined` if it has not written it yet. Throws
+   * `SESSION_LOST` if the key has expired, or now belongs to another mirror.
    */
   async #ownMark(call: CallLimits): Promise<number | undefined> {
     const [mark] = (await this.#to.get(this.#mark, call)).kvs;
@@ -214,7 +216,7 @@ class Copy implements AsyncDisposable {
   }
 }
 
-/** Retries while the copy cannot be reached. */
+/** Retries while the destination is unreachable. */
 async function persist<T>(
   to: Client,
   { call, onTrouble }: MirrorOptions,

@@ -1,6 +1,6 @@
 /**
- * Turns the arguments of `get`, `put` and `del` into requests, for commands and for lines of a transaction. Rules and
- * texts are etcdctl's.
+ * Turns the arguments of `get`, `put` and `del` into requests, both for commands and for lines of a transaction. The
+ * rules and error messages match etcdctl's.
  */
 
 import { type LeaseId, leaseId } from "../base/ids.ts";
@@ -22,7 +22,7 @@ export function parseLease(text: string): LeaseId {
   return leaseId(BigInt.asIntN(64, BigInt(text.startsWith("0x") ? text : `0x${text}`)));
 }
 
-/** The selected keys, as options of the client. */
+/** The selected key range, as client options. */
 export function selected(
   command: string,
   rangeEnd: Text | undefined,
@@ -48,7 +48,7 @@ const TARGETS: Record<string, SortTarget> = {
   VERSION: "version",
 };
 
-/** Looks up a word that the user wrote in upper or lower case. */
+/** A case-insensitive lookup of a flag's value. */
 function word<T>(table: Record<string, T>, text: string, what: string): T {
   return table[text.toUpperCase()] ?? fail("badFeature", `bad ${what} ${text}`);
 }
@@ -75,7 +75,7 @@ export function getRequest(key: Text, rangeEnd: Text | undefined, flags: GetFlag
   return { ...request, sortOrder: sortTarget === "key" && sortOrder === "ascend" ? "none" : sortOrder, sortTarget };
 }
 
-/** Yields the answer: in pages if `inPages` is true and the keys come in their order, else as a whole. */
+/** Yields the response: paginated if `inPages` is true and the keys come in key order, otherwise in one piece. */
 export async function* read(
   request: RangeRequest,
   inPages: boolean,

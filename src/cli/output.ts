@@ -1,5 +1,5 @@
 /**
- * Prints answers in etcdctl's formats (etcd-semantics 14.2 and 14.3). Scripts read this output, so the tests compare
+ * Formats responses as etcdctl does (etcd-semantics 14.2 and 14.3). Scripts parse this output, so the tests compare
  * every byte.
  */
 import Table from "cli-table3";
@@ -26,7 +26,7 @@ export interface OutputOptions {
   readonly hex: boolean;
 }
 
-/** Facts that the output shows and the answer does not contain. */
+/** Details that the output shows but the response does not contain. */
 export interface About {
   readonly countOnly?: boolean;
   readonly valueOnly?: boolean;
@@ -39,7 +39,7 @@ export interface About {
   readonly lease?: LeaseId;
   /** True for `lease timetolive --keys`. */
   readonly keys?: boolean;
-  /** The text after a change of users or roles. */
+  /** The confirmation message after a change to users or roles. */
   readonly done?: string;
 }
 
@@ -55,7 +55,7 @@ export interface EndpointHealth {
   readonly health: boolean;
   readonly tookMs: number;
   readonly error?: string;
-  /** The original error, if its text says more than `error`. */
+  /** The original error, if its message says more than `error`. */
   readonly cause?: StoreError;
 }
 
@@ -72,7 +72,7 @@ export function formatResponse(response: Response, options: ResponseOptions): st
   });
 }
 
-/** For leases, etcdctl prints the header's fields beside the others, and some fields have other names. */
+/** For leases, etcdctl inlines the header's fields, and some fields have other names. */
 function shownJson(response: Response, hex: boolean): Json {
   const { header, result } = response;
   switch (result.kind) {
@@ -102,7 +102,7 @@ function shownJson(response: Response, hex: boolean): Json {
 export function formatWatch({ header, events }: WatchBatch, options: OutputOptions): string | Uint8Array {
   return formatted(options, {
     simple: () => bytesOf(events.flatMap(eventLines), options.hex),
-    // Go's names of the fields. Go also prints the empty fields of this object (etcd-semantics 14.3).
+    // Go's field names. Go also prints the empty fields of this object (etcd-semantics 14.3).
     json: () => ({
       Header: headerJson(header),
       Events: events.map(({ type, kv, prevKv }) => ({
@@ -117,7 +117,7 @@ export function formatWatch({ header, events }: WatchBatch, options: OutputOptio
 
 type Row = readonly (string | number | boolean)[];
 
-/** One answer in each format that it supports. */
+/** One response in each format that it supports. */
 interface Forms<T> {
   readonly json: () => Json;
   /** The rows of the table. The first one is the heading. */
@@ -195,7 +195,7 @@ function linesOf({ header, result }: Response, options: ResponseOptions): readon
         result.permissions.filter(({ type }) => type !== other).map((one) => `\t${rangeText(one)}`);
       return [`Role ${options.name}`, "KV Read:", ...allBut("write"), "KV Write:", ...allBut("read")];
     }
-    // Commands such as `move-leader` print a text of their own.
+    // Commands such as `move-leader` print their own message.
     default:
       return [];
   }
@@ -346,7 +346,7 @@ export function formatFindings(
   });
 }
 
-/** Prints findings of the same kind together, with their advice only once. */
+/** Groups health issues of the same kind, and prints their advice only once. */
 function findingLines(found: readonly Finding[]): string {
   return [...new Set(found.map(({ id }) => id))]
     .map((id) => {
@@ -376,7 +376,7 @@ const TOP_HEAD = [
   ...["log write", "loop", "cpu", "memory", "db size", "files"],
 ];
 
-/** A table of the members, and the findings below it. `columns` is the width of the terminal. */
+/** A table of the members, with the health issues below it. `columns` is the width of the terminal. */
 export function formatTop(
   members: readonly MemberVitals[],
   found: readonly Finding[],
@@ -410,9 +410,9 @@ export function formatTop(
   return `${shown}${found.length === 0 ? "all is well\n" : findingLines(found)}`;
 }
 
-/** Prints the members side by side, as many as fit into the terminal. The others follow below. */
+/** The transposed table: one column per member, as many as fit into the terminal. The other members follow below. */
 function upright(rows: readonly (readonly string[])[], columns: number): string {
-  // The error of a member that is down is too long. The findings say that it does not answer.
+  // The error of a member that is down is too long. The health issues already report that it does not respond.
   const cells = rows.map((row) => (row[1] === "down" ? row.with(2, "") : row));
   const [first, width] = [TOP_HEAD, cells.flat()].map((texts) => Math.max(...texts.map(({ length }) => length)) + 2);
   const fitting = Math.max(1, Math.floor((columns - first!) / width!));
@@ -424,12 +424,12 @@ function upright(rows: readonly (readonly string[])[], columns: number): string 
   return `${lines.join("")}\n${others.length === 0 ? "" : upright(others, columns)}`;
 }
 
-// --- the tree of keys ---
+// --- key tree ---
 
 /** A folder or a key, with the folders and keys below it. */
 export interface Branch extends LevelEntry {
   readonly below: readonly Branch[];
-  /** True if `below` is not complete. */
+  /** True if `below` is truncated. */
   readonly more: boolean;
 }
 
@@ -478,7 +478,7 @@ export function formatSnapshot(summary: SnapshotSummary, options: OutputOptions)
   });
 }
 
-/** Writes a duration as Go does: `1.9ms`, `350.2µs`, `2.5s`. */
+/** Formats a duration as Go does: `1.9ms`, `350.2µs`, `2.5s`. */
 function goDuration(ms: number): string {
   const nanoseconds = Math.round(ms * 1e6);
   if (nanoseconds === 0) return "0s";
@@ -500,7 +500,7 @@ export function humanBytes(bytes: number): string {
   return `${value < 10 ? value.toFixed(1) : halfToEven(value)} ${UNITS[power]}`;
 }
 
-/** Go rounds a half to the even number, so 20.5 is 20. */
+/** Go rounds half to even, so 20.5 becomes 20. */
 function halfToEven(value: number): number {
   const floor = Math.floor(value);
   return value - floor === 0.5 ? floor + (floor % 2) : Math.round(value);

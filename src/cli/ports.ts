@@ -1,7 +1,7 @@
 import { isFree } from "../platform/node/ports.ts";
 import { formatAddress, isUnspecified, parseAddress } from "../transport/address.ts";
 
-/** The first of these addresses that is taken. */
+/** The first of these addresses that is in use. */
 export async function firstTaken(urls: readonly string[]): Promise<string | undefined> {
   for (const url of urls) {
     const { host, port } = parseAddress(url);
@@ -10,7 +10,7 @@ export async function firstTaken(urls: readonly string[]): Promise<string | unde
   return undefined;
 }
 
-/** The address at which this machine reaches the listener. */
+/** The URL at which this host reaches its own listener. */
 export function urlFromHere(listenUrl: string): string {
   const { host, port, secure } = parseAddress(listenUrl);
   return formatAddress(isUnspecified(host) ? "127.0.0.1" : host, port, secure);

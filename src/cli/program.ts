@@ -1,4 +1,4 @@
-/** The table of commands. It is not in `main.ts`, so that a test can read it without running a command. */
+/** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
 import type { Argument } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
 import { formatOf } from "./formats.ts";
@@ -45,15 +45,15 @@ function argumentTerm(argument: Argument): string {
 }
 
 /**
- * Loads only the command that `args` name, because loading all takes longer than a request. Help and unknown commands
- * need the whole table.
+ * Loads only the command that `args` name, because loading all commands takes longer than a request. Help and unknown
+ * commands need the whole table.
  */
 export async function buildProgram(args: readonly string[] = []): Promise<QuorateCommand> {
   const program = new QuorateCommand("quorate")
     .description("A strongly consistent key-value store with etcd's semantics, embedded in Node.js.")
     .version(VERSION_TEXT)
     .exitOverride()
-    // So that help fits into 80 columns: descriptions wrap even in a narrow column, and lists do not say "[options]".
+    // Fit the help into 80 columns: descriptions wrap even in a narrow column, and command lists omit "[options]".
     .configureHelp({
       minWidthToWrap: 20,
       subcommandTerm: (command) =>

@@ -1,4 +1,4 @@
-/** A progress bar, if stderr is a terminal. */
+/** A progress bar, shown only if stderr is a terminal. */
 const WIDTH = 30;
 const REDRAW_MS = 100;
 

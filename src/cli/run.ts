@@ -1,4 +1,4 @@
-/** Reads the arguments and runs one command. Data goes to stdout, messages to stderr. */
+/** Parses the arguments and runs one command. Data goes to stdout, messages to stderr. */
 
 import { isUtf8 } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { EXIT, exitCodeOf, fail, memberReasonOf, reasonOf } from "./exit.ts";
 import { withPlainSwitches } from "./globals.ts";
 import { buildProgram } from "./program.ts";
 
-/** The program, and then the commands that the user meant, such as `member` and `add`. */
+/** The root command, followed by the subcommands that `args` name, such as `member` and `add`. */
 function commandsOf(program: Command, args: readonly string[]): readonly Command[] {
   const commands = [program];
   for (const arg of args) {
@@ -19,12 +19,12 @@ function commandsOf(program: Command, args: readonly string[]): readonly Command
 }
 
 /**
- * Refuses arguments that are not valid UTF-8. Node.js replaces their bytes by U+FFFD, so a command would delete another
- * key than the user has named.
+ * Rejects arguments that are not valid UTF-8. Node.js replaces their bytes with U+FFFD, so a command could delete a
+ * different key than the user named.
  */
 function refuseBytes(args: readonly string[]): void {
   const changed = args.find((arg) => arg.includes("\ufffd"));
-  // The user may also have written U+FFFD. Only Linux tells what the arguments were.
+  // The user may really have typed U+FFFD. Only Linux exposes the raw arguments.
   const given = "/proc/self/cmdline";
   if (changed === undefined || (existsSync(given) && isUtf8(readFileSync(given)))) return;
   const ways = '`quorate txn` reads keys such as "\\xff", and `quorate put` reads a value from stdin';
@@ -45,7 +45,7 @@ function reasonOfParser(error: CommanderError, program: Command | undefined): st
 
 async function run(args: readonly string[]): Promise<number> {
   let program: Command | undefined;
-  // An empty variable counts as unset, as for etcdctl.
+  // An empty environment variable counts as unset, as in etcdctl.
   for (const [name, value] of Object.entries(process.env)) {
     if (value === "" && /^(QUORATE|ETCDCTL)_/.test(name)) delete process.env[name];
   }
@@ -78,12 +78,12 @@ async function run(args: readonly string[]): Promise<number> {
 const PARENT_POLL_MS = 250;
 
 /**
- * npm passes a signal only to the shell that runs this command. The shell dies, but the command would go on. So a
- * command that npm has started ends when its parent has ended.
+ * npm forwards a signal only to the shell that runs this command. The shell dies, but the command would keep running.
+ * So a command that npm has started exits when its parent exits.
  */
 function endWithNpm(): void {
   const { npm_package_name: name, npm_lifecycle_script: script = "" } = process.env;
-  // A cluster may go on without npm if another program started it, or if the script put it in the background with "&".
+  // A cluster may outlive npm if another application started it, or if the script put it in the background with "&".
   if (!`${name} ${script}`.includes("quorate") || /[^&>]&(?![&>])/.test(script)) return;
   const parent = process.ppid;
   const timer = setInterval(() => {
@@ -95,9 +95,9 @@ function endWithNpm(): void {
 
 /** Returns the exit code. */
 export async function main(args: readonly string[]): Promise<number> {
-  // `quorate cluster` starts its members with --launched. They stop by themselves when the launcher ends.
+  // `quorate cluster` starts its members with --launched. They stop by themselves when the launcher exits.
   if (!args.includes("--launched")) endWithNpm();
-  // If the program that reads the output ends, a member must go on. Client commands end (`withClient` in globals.ts).
+  // A member must survive a broken pipe. Client commands exit instead (`withClient` in globals.ts).
   for (const stream of [process.stdout, process.stderr]) {
     stream.on("error", (error: NodeJS.ErrnoException) => {
       if (error.code === "EPIPE") return;
@@ -107,7 +107,8 @@ export async function main(args: readonly string[]): Promise<number> {
   }
 
   const code = await run(args);
-  // Node reports a failed write one turn later. A command whose output was cut short must not end with code 0.
+  // Node.js reports a failed write one event loop iteration later. A command whose output was truncated must not exit
+  // with code 0.
   await new Promise<void>((resolve) => process.stdout.write("", () => setImmediate(resolve)));
   return code;
 }

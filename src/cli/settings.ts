@@ -1,5 +1,5 @@
 /**
- * The settings that flags, environment and `cluster.config.json` have in common: `heartbeatMs` in the file is
+ * The settings that flags, environment variables and `cluster.config.json` have in common: `heartbeatMs` in the file is
  * `--heartbeat-ms` and QUORATE_HEARTBEAT_MS.
  */
 import { InvalidArgumentError } from "commander";
@@ -26,7 +26,7 @@ export const NUMBERS = {
   watchProgressIntervalMs: "milliseconds between two progress notifications of a watch without events (600000)",
   quotaBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
 } as const;
-/** The lowest value, if it is not 1. */
+/** The minimum of each setting, if it is not 1. */
 export const LEAST: Readonly<Record<string, number>> = { quotaBytes: -1, watchProgressIntervalMs: 100 };
 /** PEM files, under etcd's names. */
 export const TLS_FILES = {
@@ -42,7 +42,7 @@ export const TLS_FLAGS = {
   peerClientCertAuth: "other members need a certificate (true if their authorities are set)",
 } as const;
 
-/** The server adds the defaults for settings that are missing here. */
+/** The server applies the defaults for settings that are missing here. */
 export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NUMBERS, number | undefined>>> {
   readonly token?: string | undefined;
   readonly dir?: string | undefined;
@@ -66,7 +66,7 @@ export interface ClusterOverrides extends ClusterSettings {
 }
 
 const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-/** Reads a list of members as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
+/** Parses a member list as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
 export function memberList(text: string): readonly StaticMember[] {
   return commaList(text).map((item) => {
     const equals = item.indexOf("=");

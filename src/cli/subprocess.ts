@@ -1,6 +1,6 @@
 /**
- * Runs a command for `lock` and `watch`, and ends all processes that it has started. The command gets a process group
- * of its own, so that one signal reaches them all. Windows has neither process groups nor signals: see `signalTree`.
+ * Runs a child process for `lock` and `watch`, and terminates all of its descendants. The child gets its own process
+ * group, so that one signal reaches them all. Windows has neither process groups nor signals: see `signalTree`.
  */
 import { type ChildProcess, type StdioOptions, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
@@ -10,40 +10,39 @@ import { setTimeout as delay } from "node:timers/promises";
 import { LONGEST_MS } from "../platform/node/clock.ts";
 import { isWindows } from "../platform/node/windows.ts";
 
-/** The time between SIGTERM and SIGKILL, in which processes can clean up. */
+/** The grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 5_000;
 const LOOK_MS = 20;
 /** SIGTSTP takes effect within this time. */
 const STOPPED_MS = 50;
-/** How long to wait for processes that SIGKILL cannot end, because they belong to another user. */
+/** How long to wait for processes that survive SIGKILL because they belong to another user. */
 const UNKILLED_MS = 2_000;
 
-/** A lock or a leadership that the command must not outlast. */
+/** A lock or leadership that the command must not outlive. */
 export interface LockDeadline {
-  /** Milliseconds for which the lock is certainly still held. A renewal raises this. */
+  /** Milliseconds for which the lock is guaranteed to be held. A lease renewal raises this. */
   left(): number;
-  /** The command gets SIGTERM this long before the lock may end. */
+  /** The command gets SIGTERM this long before the lock may expire. */
   readonly warningMs: number;
   /** Aborts when the lock is lost. The command is then killed at once. */
   readonly lost: AbortSignal;
 }
 
 /**
- * Resolves with the exit code, or with an error message if the command did not start. If a signal ended it, the code is
- * 128 plus the signal's number, as in a shell. Resolves with `undefined` if the hold ended first.
+ * Resolves with the exit code, or with an error message if the command did not start. If a signal killed it, the code
+ * is 128 plus the signal's number, as in a shell. Resolves with `undefined` if the lock expired or was lost first.
  *
- * Signals to this process end the whole group, and SIGKILL follows after five seconds. A command that reads a terminal
- * handles Ctrl-C itself. With a `hold`, only processes that cannot be killed are left at the end.
+ * Signals to this process terminate the whole group, and SIGKILL follows after five seconds. A command that reads from
+ * a terminal handles Ctrl-C itself. With a `hold`, only processes that cannot be killed outlive this call.
  *
- * `input` is what the command reads from its standard input. Default: what this process would read. Throws `E2BIG` if
- * `env` is too long.
+ * `input` is the command's stdin. Default: this process's stdin. Throws `E2BIG` if `env` is too long.
  */
 export async function runCommand(
   [file = "", ...args]: readonly string[],
   env: Readonly<Record<string, string>>,
   { hold, input }: { readonly hold?: LockDeadline; readonly input?: Uint8Array } = {},
 ): Promise<number | string | undefined> {
-  // On Windows, Node.js itself kills a child that is not detached when this process ends.
+  // On Windows, Node.js itself kills a child that is not detached when this process exits.
   const watchdog = isWindows ? undefined : startWatchdog();
   let child: ChildProcess;
   try {
@@ -80,7 +79,7 @@ export async function runCommand(
 
   let isOver = false;
   let looking: NodeJS.Timeout | undefined;
-  /** Runs again at each deadline, because a renewal may have moved the deadline meanwhile. */
+  /** Runs again at each deadline, because a lease renewal may have extended it. */
   const lookAt = (held: LockDeadline): void => {
     const untilEnd = held.left() - LOOK_MS;
     const untilWarning = untilEnd - held.warningMs;
@@ -98,11 +97,11 @@ export async function runCommand(
   };
   if (hold !== undefined) {
     const stop = (): void => {
-      // Ctrl-Z stops this process, and then nobody renews the lock. So stop the command too.
+      // Ctrl-Z suspends this process, which then cannot renew the lease. So suspend the command too.
       signalGroup(group, "SIGSTOP");
       process.off("SIGTSTP", stop);
       process.kill(process.pid, "SIGTSTP");
-      // The timer fires after a shell has continued this process, or right away if there is no shell.
+      // The timer fires after a shell has resumed this process, or right away if there is no shell.
       setTimeout(() => {
         process.on("SIGTSTP", stop);
         signalGroup(group, hold.left() > 0 ? "SIGCONT" : "SIGKILL");
@@ -118,7 +117,7 @@ export async function runCommand(
   try {
     const result = await ended;
     if (!isWindows && (hold !== undefined || killing !== undefined)) {
-      // The command may have left processes behind. On Windows, nothing leads to them once the command has ended.
+      // The command may have left processes behind. On Windows, they cannot be found once the command has exited.
       if (runs(group)) end("SIGTERM");
       while (runs(group)) {
         if (killedAt !== undefined && performance.now() - killedAt > UNKILLED_MS) {
@@ -140,12 +139,12 @@ export async function runCommand(
 
 /**
  * Starts a shell that kills the process group if this process is killed. The shell reads the group's id from a pipe,
- * and "over" at the end. If the pipe closes before that, it kills the group.
+ * and then waits for "over". If the pipe closes first, it kills the group.
  */
 function startWatchdog(): ChildProcess {
   const script = 'read -r group && { read -r over || kill -s KILL -- "-$group"; }';
   const watchdog = spawn("/bin/sh", ["-c", script], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
-  // On a machine without a shell the command runs without this protection.
+  // On a host without a shell, the command runs without this protection.
   watchdog.on("error", () => {});
   watchdog.stdin?.on("error", () => {});
   watchdog.unref();
@@ -156,19 +155,19 @@ function signalGroup(group: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-group, signal);
   } catch {
-    // The group has ended, or belongs to another user. `runs` finds out.
+    // The group has exited, or belongs to another user. `runs` detects which.
   }
 }
 
 /**
- * Windows cannot ask a process to end. So each signal that would end the command kills it, with its descendants. The
- * command shares the console, which tells it of Ctrl-C and of a new size.
+ * Windows has no graceful termination. So each terminating signal kills the command and its descendants. The command
+ * shares the console, which notifies it of Ctrl-C and of resizes.
  */
 function signalTree(child: ChildProcess, signal: NodeJS.Signals): void {
-  // After the exit, another process may have the id.
+  // After the exit, the pid may have been reused.
   const hasExited = child.exitCode !== null || child.signalCode !== null;
   if (hasExited || signal === "SIGINT" || signal === "SIGWINCH") return;
-  // The full path, because Windows would look in the working directory first.
+  // Use the full path, because Windows would search the working directory first.
   const taskkill = join(process.env.SystemRoot ?? "C:\\Windows", "System32", "taskkill.exe");
   // Block until it is done, so that the lock is not released while a descendant still runs.
   spawnSync(taskkill, ["/F", "/T", "/PID", String(child.pid)], { stdio: "ignore", timeout: UNKILLED_MS });
@@ -176,8 +175,8 @@ function signalTree(child: ChildProcess, signal: NodeJS.Signals): void {
 }
 
 /**
- * Whether a process of the group still runs. A zombie does not count: it may stay for ever if the first process of a
- * container does not reap it.
+ * Whether any process of the group still runs. Zombies do not count: they may stay forever if PID 1 of a container does
+ * not reap them.
  */
 function runs(group: number): boolean {
   try {
@@ -194,7 +193,7 @@ function runs(group: number): boolean {
 
 function isRunningIn(pid: string, group: number): boolean {
   try {
-    // The format is "pid (name) state parent group ...". The name may hold any character, so search from its end.
+    // The format is "pid (name) state parent group ...". The name may contain any character, so parse from its end.
     const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
     const [state, , its] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return Number(its) === group && state !== "Z";

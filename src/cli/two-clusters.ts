@@ -1,4 +1,4 @@
-/** What `diff` and `mirror` share: their flags, a client for each cluster, and a progress bar. */
+/** Shared code of `diff` and `mirror`: their flags, a client for each cluster, and a progress bar. */
 import { Option } from "commander";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";

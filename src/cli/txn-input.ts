@@ -23,7 +23,7 @@ export async function readTxn(interactive: boolean): Promise<TxnRequest> {
   }
 }
 
-/** Reads line by line, so that a mistake is reported at once. */
+/** Reads line by line, so that a syntax error is reported at once. */
 async function ask(): Promise<TxnRequest> {
   const input = createInterface({ input: process.stdin });
   try {

@@ -1,6 +1,6 @@
 /**
- * The text of a transaction, as etcdctl reads it (etcd-semantics 14.4): compares, operations for success, operations
- * for failure. Each block ends with an empty line.
+ * The parser for etcdctl's transaction syntax (etcd-semantics 14.4): compares, success operations, failure operations.
+ * Each block ends with an empty line.
  *
  *    value("a") = "1"
  *
@@ -27,7 +27,7 @@ import { delRequest, getRequest, parseLease, putOf } from "./operations.ts";
 
 export function parseTxn(text: string): TxnRequest {
   const lines = text.split("\n");
-  // As in etcdctl, the text after the last line end does not count.
+  // As in etcdctl, text after the last newline is ignored.
   lines.pop();
   const blocks = new TxnBlocks();
   for (const line of lines) {
@@ -37,7 +37,7 @@ export function parseTxn(text: string): TxnRequest {
   return blocks.request();
 }
 
-/** Collects the three blocks of a transaction, line by line. Ignores blanks around a line. */
+/** Collects the three blocks of a transaction, line by line. Ignores whitespace around a line. */
 export class TxnBlocks {
   ended = 0;
   readonly #compare: Compare[] = [];
@@ -64,7 +64,7 @@ export class TxnBlocks {
   }
 }
 
-/** The client has the same table, but a command would read another file to share it. */
+/** The client has the same table, but sharing it would make the command load another file. */
 const OPERATORS: Readonly<Record<CompareOperator, CompareResult>> = {
   "=": "equal",
   "!=": "notEqual",
@@ -72,7 +72,7 @@ const OPERATORS: Readonly<Record<CompareOperator, CompareResult>> = {
   "<": "less",
 };
 
-/** `target("key") operator "value"`, with quotes around both texts. */
+/** `target("key") operator "value"`, with quotes around both strings. */
 function parseCompare(line: string): Compare {
   const malformed = (why: string): Error => new Error(`malformed comparison: ${line} (${why})`);
   const open = line.indexOf("(");
@@ -161,7 +161,7 @@ function parsed<F extends object>(
   return { flags: command.opts<F>(), args: command.args.map(fromByteString) };
 }
 
-/** Splits a line into words, as byte strings. "…" may have Go's escapes, '…' is taken as it is. */
+/** Splits a line into words, as byte strings. "…" may contain Go's escapes, and '…' is taken literally. */
 function wordsOf(line: string): string[] {
   const words: string[] = [];
   for (let at = 0; at < line.length; ) {

@@ -1,4 +1,4 @@
-/** `watch`: which keys to watch, what to print, and which command to run. */
+/** The implementation of `watch`: which keys to watch, what to print, and which command to run. */
 import { createInterface } from "node:readline";
 import { CommanderError } from "commander";
 import { StoreError } from "../base/errors.ts";
@@ -11,7 +11,7 @@ import { quote, quoteText } from "./go-quote.ts";
 import { selected } from "./operations.ts";
 import { runCommand } from "./subprocess.ts";
 
-/** The command gets variables of this length on every system. */
+/** Every OS accepts environment variables of this length. */
 const SHORT = 4_096;
 
 /** `run` is the command to run for each event. */
@@ -79,7 +79,7 @@ export async function watchInteractively(globals: Globals): Promise<void> {
   });
 }
 
-/** Reads `watch [flags] key [range_end] [-- command args]`. Throws an error that says what is wrong. */
+/** Parses `watch [flags] key [range_end] [-- command args]`. Throws a descriptive error if it is invalid. */
 export function parseLine(words: readonly string[]): ParsedWatch {
   if (words.length < 2) fail("badArguments", "command type or key is not provided");
   if (words[0] !== "watch") fail("badArguments", "only support watch");
@@ -131,14 +131,14 @@ async function follow(globals: Globals, watch: Watch, run: readonly string[], si
       if (run.length > 0) await runFor(batch, run, signal);
     }
   } catch (error) {
-    // Print only the error with which the server ended the watch. The caller handles all others.
+    // Print only the error with which the server cancelled the watch. The caller handles all others.
     if (!StoreError.is(error) || error.code === "CANCELLED") throw error;
     process.stderr.write(`watch was canceled (${textOf(error)})\n`);
     fail("interrupted", "watch is canceled by the server");
   }
 }
 
-/** Runs the command once for each event, one after the other. */
+/** Runs the command once for each event, sequentially. */
 async function runFor({ header, events }: WatchBatch, words: readonly string[], signal: AbortSignal): Promise<void> {
   for (const { type, kv } of events) {
     const result = await runWith(words, kv.value, {
@@ -147,7 +147,7 @@ async function runFor({ header, events }: WatchBatch, words: readonly string[], 
       ETCD_WATCH_KEY: quote(kv.key),
       ETCD_WATCH_VALUE: quote(kv.value),
     });
-    // A signal ended the watch, so the result does not matter.
+    // A signal cancelled the watch, so the result does not matter.
     if (signal.aborted) return;
     if (result === 0) continue;
     const failure = typeof result === "string" ? result : `exit status ${result}`;
@@ -156,7 +156,7 @@ async function runFor({ header, events }: WatchBatch, words: readonly string[], 
   }
 }
 
-/** Systems limit the environment of a process. Linux allows 128 KiB for each variable. */
+/** The OS limits the size of a process's environment. Linux allows 128 KiB per variable. */
 async function runWith(words: readonly string[], input: Uint8Array, env: Readonly<Record<string, string>>) {
   try {
     return await runCommand(words, env, { input });
@@ -172,14 +172,14 @@ async function runWith(words: readonly string[], input: Uint8Array, env: Readonl
   }
 }
 
-/** First asks a member something, so that a mistyped address is an error. A watch alone would wait for ever. */
+/** Sends a request first, so that a mistyped address is an error. A watch alone would wait forever. */
 function reachable(globals: Globals, use: (client: Client, call: CallLimits) => Promise<void>): Promise<void> {
   return withClient(globals, async (client, call) => {
     try {
       await reach(client, call);
       await use(client, call);
     } catch (error) {
-      // Ctrl-C is the normal way to end a watch.
+      // Ctrl-C is the normal way to stop a watch.
       throw call.signal.aborted ? new Ended(EXIT.interrupted) : error;
     }
   });

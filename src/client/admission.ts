@@ -1,6 +1,6 @@
 /**
- * Limits how many calls a client has under way. Further calls wait here, in their order. If all were sent at once, the
- * member would work on thousands of requests whose callers give up before their answers come.
+ * Backpressure: limits a client's requests in flight. Further requests wait in a FIFO queue. If all were sent at once,
+ * the member would work on thousands of requests that time out before their responses arrive.
  */
 import { onceAborted } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
@@ -8,11 +8,11 @@ import type { Clock } from "../platform/clock.ts";
 import { DeadlineTimer } from "../transport/pending-calls.ts";
 
 export interface AdmissionLimits {
-  /** The most calls under way. Servers take 16,384 on one connection. */
+  /** The maximum number of calls in flight. Servers accept 16,384 per connection. */
   readonly calls: number;
-  /** The most bytes of the calls under way. Servers take 64 MiB on one connection. */
+  /** The maximum total bytes of the calls in flight. Servers accept 64 MiB per connection. */
   readonly bytes: number;
-  /** The most calls that may wait. Further calls are refused at once. */
+  /** The maximum number of queued calls. Further calls are rejected immediately. */
   readonly waitingCalls: number;
   readonly waitingBytes: number;
 }
@@ -27,14 +27,14 @@ interface QueuedCall {
   readonly size: number;
   readonly begunAt: number;
   deadline: number;
-  /** Removes the listener for the signal. */
+  /** Removes the abort listener. */
   forget: (() => void) | undefined;
   readonly resolve: (deadline: number) => void;
   readonly reject: (error: StoreError) => void;
   isOver: boolean;
 }
 
-/** Many calls may have nearly the same deadline, so look for overdue ones no more often than this. */
+/** Many calls may have nearly the same deadline, so check for expired calls at most this often. */
 const EXPIRE_EVERY_MS = 5;
 
 export class Admission {
@@ -43,14 +43,14 @@ export class Admission {
   readonly #deadlines: DeadlineTimer;
   #calls = 0;
   #bytes = 0;
-  /** Oldest first, from `#head` on. Calls that no longer wait are removed once they are half of the list. */
+  /** Oldest first, starting at `#head`. Calls that no longer wait are removed once they make up half of the array. */
   #queue: QueuedCall[] = [];
   #head = 0;
-  /** Calls that began to wait in this turn of the event loop. */
+  /** Calls that were queued in this iteration of the event loop. */
   #fresh: QueuedCall[] = [];
   #waitingCalls = 0;
   #waitingBytes = 0;
-  /** Shared by all calls that are refused before the next call ends. */
+  /** Shared by all calls that are rejected until the next call completes. */
   #refusal: Refusal | undefined;
 
   constructor(clock: Clock, limits: AdmissionLimits) {
@@ -60,8 +60,8 @@ export class Admission {
   }
 
   /**
-   * True: send the call now. False: `wait` first. A refusal (`TOO_MANY_REQUESTS`): too many calls wait. Call `leave` at
-   * the end of each call that was sent.
+   * Returns true if the call may be sent now, false if it must `wait` first, or a rejection (`TOO_MANY_REQUESTS`) if
+   * the queue is full. Call `leave` when a call that was sent completes.
    */
   enter(size: number): boolean | Refusal {
     const { waitingCalls, waitingBytes } = this.#limits;
@@ -70,19 +70,19 @@ export class Admission {
       this.#bytes += size;
       return true;
     }
-    // If no call waits, this one may wait, even if it is larger than the limit for waiting calls.
+    // An empty queue accepts any call, even one that exceeds the queue's byte limit.
     if (this.#waitingCalls === 0) return false;
     if (this.#waitingCalls < waitingCalls && this.#waitingBytes + size <= waitingBytes) return false;
-    // A program may start hundreds of thousands of calls too many. They share one error and one promise. Otherwise the
-    // refusals would take longer than the calls.
+    // An application may exceed the limit by hundreds of thousands of calls. They share one error and one promise.
+    // Otherwise rejecting them would take longer than running them.
     this.#refusal ??= refusal(new StoreError("TOO_MANY_REQUESTS"));
     return this.#refusal;
   }
 
   /**
    * Resolves with the call's new deadline when the call may be sent. Rejects with `DEADLINE_EXCEEDED` or `CANCELLED`.
-   * The call's time begins after this turn of the event loop. Otherwise the first of many calls could time out while
-   * the program still makes the others.
+   * The timeout starts after this iteration of the event loop. Otherwise the first of many calls could time out while
+   * the application is still issuing the others.
    */
   wait(size: number, deadline: number, signal: AbortSignal | undefined): Promise<number> {
     return new Promise((resolve, reject) => {
@@ -102,7 +102,7 @@ export class Admission {
     });
   }
 
-  /** A call that was sent is over. */
+  /** Releases the capacity of a completed call. */
   leave(size: number): void {
     this.#calls -= 1;
     this.#bytes -= size;
@@ -142,7 +142,7 @@ export class Admission {
     if (this.#waitingCalls === 0) this.#deadlines.stop();
   }
 
-  /** A call that is larger than the limit is sent alone. */
+  /** A call that exceeds the byte limit is sent alone. */
   #hasRoom(size: number): boolean {
     const { calls, bytes } = this.#limits;
     return this.#calls === 0 || (this.#calls < calls && this.#bytes + size <= bytes);
@@ -175,6 +175,6 @@ export class Admission {
 
 function refusal(error: StoreError): Refusal {
   const promise = Promise.reject(error);
-  promise.catch(() => {}); // If no caller uses this shared promise, its rejection must not end the program.
+  promise.catch(() => {}); // If no caller awaits this shared promise, its rejection must not crash the application.
   return { error, promise };
 }

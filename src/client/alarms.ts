@@ -6,7 +6,7 @@ import type { Alarm, AlarmResult, Response } from "../protocol/responses.ts";
 import { CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { memberShape } from "./members.ts";
 
-/** The alarms that a call lists, raises or releases. */
+/** The alarms that a call listed, raised or disarmed. */
 export interface AlarmsAnswer {
   readonly header: ResponseHeader;
   readonly alarms: readonly Alarm[];
@@ -21,10 +21,10 @@ const ALARM: Shape<Alarm> = object(
 type Send = (request: AlarmRequest, options: RequestOptions) => Promise<Response<AlarmResult>>;
 
 /**
- * Lists, raises and releases the alarms of the cluster: `client.alarms`.
+ * Lists, raises and disarms the alarms of the cluster: `client.alarms`.
  *
- * "nospace" means that the state of a member is larger than its quota. Every member then refuses writes that need space
- * with `NO_SPACE`, until the full member has space again or the alarm is released.
+ * "nospace" means that a member's state exceeds its quota. Every member then rejects writes that need space with
+ * `NO_SPACE`, until that member has space again or the alarm is disarmed.
  */
 export class Alarms {
   readonly #send: Send;
@@ -34,14 +34,14 @@ export class Alarms {
     this.#send = send;
   }
 
-  /** Lists the alarms that are raised. Linearizable. */
+  /** Lists the active alarms. Linearizable. */
   async list(options: RequestOptions = {}): Promise<AlarmsAnswer> {
     check(CALL_OPTIONS, options);
     return this.#ask({ kind: "alarm", action: "get" }, options);
   }
 
   /**
-   * Raises an alarm by hand. If you raise "nospace" for a member that has space, the member releases the alarm within
+   * Raises an alarm manually. If you raise "nospace" for a member that has space, the member disarms the alarm within
    * seconds.
    */
   async activate(alarm: Alarm, options: RequestOptions = {}): Promise<AlarmsAnswer> {
@@ -51,8 +51,8 @@ export class Alarms {
   }
 
   /**
-   * Releases one alarm, or all of them, and returns those that it released. A member that is still full raises its
-   * alarm again with the next write.
+   * Disarms one alarm, or all of them, and returns the disarmed alarms. A member that is still over its quota raises
+   * its alarm again on the next write.
    *
    * @example
    * await client.compact(revision, { physical: true });

@@ -1,4 +1,4 @@
-/** The client, over sockets or within the process. */
+/** The client of a cluster, over sockets or in process. */
 import { onceAborted } from "../base/abort.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
@@ -38,31 +38,31 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly clock: Clock;
   readonly random: Random;
   readonly listener?: ClientObserver | undefined;
-  /** The value of the keys of this client's locks. It tells people who holds a lock. */
+  /** The value stored in this client's lock keys. It shows operators which process holds a lock. */
   readonly holder?: string | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
   /** Addresses of one or more members of one cluster. */
   readonly endpoints: readonly string[];
-  /** Opens a channel to an endpoint. The client calls it when a call needs a connection. */
+  /** Opens a channel to an endpoint. The client calls it lazily, when a call needs a connection. */
   readonly dial: Dial;
 }
 
-/** A member's answer to `client.status()`. */
+/** The response of `client.status()`. */
 export type StatusAnswer = StatusResult & { readonly header: ResponseHeader };
-/** The result of `client.vitals()`. */
+/** The response of `client.vitals()`. */
 export interface VitalsAnswer {
   readonly header: ResponseHeader;
   /** Sorted by id. */
   readonly members: readonly MemberVitals[];
 }
-/** A member's answer to `client.hashKv()`. */
+/** The response of `client.hashKv()`. */
 export type HashAnswer = HashKvResult & { readonly header: ResponseHeader };
 
 const TIMEOUT_MS = 5_000;
 const DIAL_TIMEOUT_MS = 2_000;
-/** Limits the wait for each part of a snapshot. The member must flush its state to disk before the first one. */
+/** The timeout for each chunk of a snapshot. The member must flush its state to disk before the first chunk. */
 const SNAPSHOT_PART_MS = 30_000;
 const COMPACT_OPTIONS: Shape<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
 const HASH_OPTIONS: Shape<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
@@ -71,37 +71,37 @@ const REQUEST: Shape<Request> = shape(
   "an object with a kind",
   (value) => isObject(value) && typeof value.kind === "string",
 );
-/** If members have no room for another connection, a call gives up after this time. More attempts would be more load. */
+/** If members are at their connection limit, a call fails after this time. Further retries would only add load. */
 const FULL_MS = 2_000;
-/** A registration may take this part of the default timeout of a call. */
+/** The fraction of the default call timeout that a registration may take. */
 const REGISTRATION_SHARE = 0.8;
-/** Each member answers this read by itself, but a removed member refuses it. */
+/** A probe: every member serves this read locally, but a removed member rejects it. */
 const ANY_KEY: RangeRequest = { kind: "range", key: new Uint8Array(1), serializable: true };
-/** The most calls that may wait for a connection or for their next attempt. */
+/** The maximum number of calls that wait for a connection or for a retry. */
 const WAITING_MAX = 1 << 16;
-/** The most bytes of the requests of all waiting calls. */
+/** The maximum total size of their requests, in bytes. */
 const WAITING_BYTES_MAX = 64 << 20;
 /**
- * These limits hold for all writes together, and for all reads together. A small cluster answers about 65,536 calls
- * within the default timeout.
+ * These limits apply once to all writes, and once to all reads. A small cluster serves about 65,536 calls within the
+ * default timeout.
  */
 const ADMISSION: AdmissionLimits = { calls: 2_048, bytes: 24 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
 /**
- * Only these writes, and reads of keys, are limited, because programs start thousands of them. A keep-alive must not
- * wait for them, or its lease could expire.
+ * Admission control covers only these writes, and reads of keys, because applications issue thousands of them. A
+ * keep-alive must not queue behind them, or its lease could expire.
  */
 const LIMITED_WRITES: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["put", "deleteRange", "txn"]);
 
 /**
- * A client of one cluster. `connect` makes a client that uses sockets. `node.client()` makes one for the member in this
- * process.
+ * A client of one cluster. `connect` creates a client that uses sockets. `node.client()` creates one for the embedded
+ * member.
  *
- * Keys and values are strings or bytes. Results hold bytes, and `text()` and `json()` read them. Every call takes
- * `RequestOptions`. A call that fails rejects with a `StoreError`: `code` says what went wrong, and `outcome` says
- * whether the operation happened.
+ * Keys and values are strings or bytes. Responses contain bytes, which `text()` and `json()` decode. Every call accepts
+ * `RequestOptions`. A failed call rejects with a `StoreError`: `code` says what went wrong, and `outcome` says whether
+ * the operation took effect.
  *
- * After a temporary error the client repeats the call while time is left, also on other members. A write applies once,
- * however often it was sent. After `close` every call rejects with `CANCELLED`.
+ * After a transient error, the client retries until the call's deadline, and fails over to other members. The cluster
+ * deduplicates retried writes, so a write is applied only once. After `close`, every call rejects with `CANCELLED`.
  *
  * @example
  * await using client = await connect({ endpoints: ["127.0.0.1:7400"] });
@@ -112,9 +112,9 @@ const LIMITED_WRITES: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["
 export class Client extends Keys implements ClientView, AsyncDisposable {
   /** Lists, adds and removes members. */
   readonly members: Members;
-  /** Grants, renews and revokes leases. A key on a lease lives only as long as the lease. */
+  /** Grants, renews and revokes leases. A key attached to a lease is deleted when the lease expires or is revoked. */
   readonly lease: Leases;
-  /** Lists and releases alarms, such as "a member is full". */
+  /** Lists and disarms alarms, such as "nospace" when a member exceeds its quota. */
   readonly alarms: Alarms;
   /** @internal */
   readonly host: ClientHost;
@@ -123,7 +123,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #random: Random;
   readonly #timeoutMs: number;
   readonly #closing = new AbortController();
-  /** Ends the wait of each call that waits for a connection or a pause. */
+  /** One callback for each call that waits for a connection or in backoff. It fails the call. */
   readonly #waits = new Set<(error: StoreError) => void>();
   readonly #watches = new Set<Watch>();
   readonly #onClosed: (() => void) | undefined;
@@ -159,14 +159,14 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#writes = new Admission(options.clock, ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
     this.members = new Members((request, call) => this.#sendCopy(request, call));
-    // These requests have only numbers in them, which no caller can change.
+    // Lease requests contain only numbers, which the caller cannot mutate, so they need no copy.
     this.lease = this.#leases((request, call) => this.send(request, call));
     this.alarms = new Alarms((request, call) => this.#sendCopy(request, call));
   }
 
   /**
-   * Makes a client of the cluster at `endpoints`. It connects when a call first needs a connection. Throws
-   * `BAD_CONFIG`. In Node.js use `connect`.
+   * Creates a client of the cluster at `endpoints`. It connects lazily, when a call first needs a connection. Throws
+   * `BAD_CONFIG`. In Node.js, use `connect`.
    */
   static async open(options: ClientOptions): Promise<Client> {
     const { endpoints, dialTimeoutMs = DIAL_TIMEOUT_MS, preferLeader = true } = options;
@@ -215,11 +215,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Drops the history below `revision`. Reads and watches of older revisions then fail with `COMPACTED`. The current
-   * value of each key stays. With `physical`, it resolves only when the member that answers has removed the history
-   * from its own store.
+   * Compacts the history below `revision`. Reads and watches of older revisions then fail with `COMPACTED`. The current
+   * value of each key is kept. With `physical`, the call resolves only after the responding member has removed the
+   * history from its own store.
    *
-   * Throws `COMPACTED` if `revision` was compacted before, and `FUTURE_REVISION` if it is above the newest one.
+   * Throws `COMPACTED` if `revision` is already compacted, and `FUTURE_REVISION` if it is above the current revision.
    */
   async compact(
     revision: number,
@@ -232,7 +232,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Makes the member `target` the leader. A learner cannot lead. Throws `BAD_LEADER_TRANSFEREE`,
+   * Transfers leadership to the member `target`, which must not be a learner. Throws `BAD_LEADER_TRANSFEREE`,
    * `LEADER_TRANSFER_TIMEOUT`, `NOT_LEADER`.
    */
   async moveLeader(target: MemberId, options: RequestOptions = {}): Promise<void> {
@@ -242,8 +242,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Asks the member at `endpoint` for its version, its size, the leader it follows and the last log entry it has
-   * applied. No other member answers for it.
+   * Returns the status of the member at `endpoint`: its version, its size, its leader and its last applied log index.
+   * The call does not fail over to another member.
    */
   async status(endpoint: string, options: RequestOptions = {}): Promise<StatusAnswer> {
     check(CALL_OPTIONS, options);
@@ -252,9 +252,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Reads the figures of all members: how far each one is, what it uses, and how long its disk takes. One member
-   * answers, and asks the others. A member that does not answer has an `error`. With `pastMs` it also returns what each
-   * member remembers of that time, up to an hour.
+   * Returns the stats of all members: replication progress, resource usage and disk latency. One member collects them
+   * from the others. A member that does not respond has an `error`. With `pastMs`, the response also includes each
+   * member's samples from that period, up to an hour.
    *
    * @example
    * const { members } = await client.vitals();
@@ -267,9 +267,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Asks the member at `endpoint` for a hash of its history up to `revision` (default: its newest). Compare two answers
-   * only if their `hashRevision` and `compactRevision` are equal: members with the same data then give the same hash.
-   * Throws `COMPACTED`, `FUTURE_REVISION`.
+   * Returns a hash of the history of the member at `endpoint`, up to `revision` (default: its current revision).
+   * Compare two responses only if their `hashRevision` and `compactRevision` are equal. Members with the same data then
+   * return the same hash. Throws `COMPACTED`, `FUTURE_REVISION`.
    */
   async hashKv(
     endpoint: string,
@@ -281,9 +281,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Reads a member's whole state at one revision, as the bytes of a snapshot file. A cluster can be restored from it
-   * (docs/operations/backup-and-restore.md). The snapshot holds everything that this member had applied when the call began, and needs no
-   * majority. In Node.js use `saveSnapshot`, which writes a file and verifies it.
+   * Streams a backup: a member's whole state at one revision, as the bytes of a snapshot file. A cluster can be
+   * restored from it (docs/operations/backup-and-restore.md). The snapshot contains everything that the member had
+   * applied when the call started, and needs no quorum. In Node.js, use `saveSnapshot`, which writes a file and
+   * verifies it.
    *
    * @example
    * for await (const bytes of client.snapshot()) await file.write(bytes);
@@ -303,13 +304,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
               ? (this.#route.current ?? (await this.#connected(request, deadline, signal, undefined)))
               : await this.#connected(request, deadline, signal, undefined, endpoint);
           try {
-            // A removed member still gives its state, perhaps the last copy, to callers that name its endpoint. For all
-            // others, send a read first, which a removed member refuses.
+            // A removed member still serves its state, which may be the last copy, to callers that name its endpoint.
+            // For other callers, probe with a read first, which a removed member rejects.
             if (endpoint === undefined) await channel.call(ANY_KEY, call);
             return [channel, await channel.call(request, call)];
           } catch (error) {
             if (isMemberTrouble(error)) this.#route.failed(channel);
-            // Ask each member at most once. Errors after the first part end the snapshot.
+            // Try each member at most once. An error after the first chunk fails the snapshot.
             if (endpoint !== undefined || this.#closed || !isMemberTrouble(error) || attempts >= this.#route.size) {
               throw error;
             }
@@ -321,9 +322,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * A view of the keys that begin with `prefix`. Callers use keys without the prefix, and cannot name any other key.
-   * Only leases belong to the whole cluster: revoking one also deletes its keys outside the view. The view shares this
-   * client's connections, and ends with the client.
+   * Returns a namespace: a view of the keys that start with `prefix`. Its callers use keys without the prefix, and
+   * cannot access any other key. Only leases are cluster-wide: revoking one also deletes its keys outside the
+   * namespace. The namespace shares this client's connections, and closes with the client.
    *
    * @example
    * const app = client.namespace("app/");
@@ -350,8 +351,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * @internal Sends any request, and repeats it as the calls above do. The caller may change the request as soon as
-   * this has returned.
+   * @internal Sends any request, with the same retries as the calls above. The caller may modify the request as soon as
+   * this returns.
    */
   override async request<Q extends Request>(
     request: Q,
@@ -363,7 +364,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return this.#sendCopy(request, options, priority);
   }
 
-  /** Sends a copy, because the caller may still change parts of the request, such as operations or conditions. */
+  /** Sends a copy, because the caller may still modify parts of the request, such as operations or conditions. */
   #sendCopy<Q extends Request>(
     request: Q,
     options: RequestOptions,
@@ -372,7 +373,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return this.send(ownRequest(request), options, priority);
   }
 
-  /** @internal Throws `CANCELLED` at once if the signal has aborted. */
+  /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */
   protected override send<Q extends Request>(
     request: Q,
     options: RequestOptions,
@@ -403,9 +404,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Sends the request until it is answered, refused for good or out of time. With `registrations` it is a write with a
-   * number, which the cluster applies only once, so it may be sent again. The outcome of the error covers all
-   * attempts.
+   * The retry loop. Sends the request until it gets a response, fails with a non-retryable error or times out. With
+   * `registrations`, the request is a write with a sequence number. The cluster deduplicates it, so it is safe to
+   * retry. The outcome of the error covers all attempts.
    */
   async #request<Q extends Request>(
     request: Q,
@@ -458,7 +459,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
             operation = undefined;
           }
           const pause = pauseMs(attempts, size, this.#random.next());
-          // No time is left for another attempt. This error says more than `DEADLINE_EXCEEDED`.
+          // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
           if (this.#clock.now() + pause >= deadline) throw error;
           if (pause > 0) await this.#pause(request, pause, deadline, signal);
           last = error;
@@ -481,8 +482,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * If the members cannot serve the request, looks for others behind the same endpoints. Resolves with true if it finds
-   * one.
+   * If the connected members cannot serve the request, redials to find others behind the same endpoints. Resolves with
+   * true if it finds one.
    */
   async #another(
     request: Request,
@@ -495,8 +496,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Returns a number for a write. If no registration has one left, the client registers once more, for all waiting
-   * calls. Undefined if the cluster is an etcd, which has no registrations.
+   * Returns a sequence number for a write. If all registrations are full, the client registers again, once for all
+   * waiting calls. Returns undefined if the cluster is an etcd, which has no client sessions.
    */
   async #registered(
     registrations: Registrations,
@@ -511,7 +512,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       if (!registrations.hasRoom) throw new StoreError("TOO_MANY_REQUESTS");
       const register = async (): Promise<number> => {
         const now = this.#clock.now();
-        // The registration times out before the calls that wait for it, so that their errors can name the cause.
+        // The registration times out before the calls that wait for it, so that their errors can report the cause.
         const until = now + REGISTRATION_SHARE * this.#timeoutMs;
         const { result } = await this.#request({ kind: "register" } as const, now, until, undefined);
         return result.clientId;
@@ -520,7 +521,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         await this.#within(request, registrations.more(register), deadline, signal, last);
       } catch (error) {
         last = error;
-        // Try again: this call may still have time left when the registration has timed out.
+        // Retry: this call may still have time left after the registration has timed out.
         const isFull = StoreError.is(error, "TOO_MANY_CONNECTIONS");
         const mayHelp = (mayReconnect(error) && !isFull) || mayRetry({ kind: "register" }, error, 0, 0);
         if (this.#closed || signal?.aborted === true || !mayHelp) throw error;
@@ -532,24 +533,24 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * This client's metrics in Prometheus' text format, for the `/metrics` of your program: how long calls took
-   * (`quorate_client_request_duration_seconds`) and how many failed with which error (`quorate_client_errors_total`),
-   * for each kind of request. Renewals of leases are `leaseKeepAlive`. Reads that the member in this process answers
-   * without waiting are not counted.
+   * Returns this client's metrics in the Prometheus text format, for your application's `/metrics` endpoint: call
+   * latency (`quorate_client_request_duration_seconds`) and failed calls by error code (`quorate_client_errors_total`),
+   * for each kind of request. Lease renewals appear as `leaseKeepAlive`. Reads that the embedded member serves
+   * synchronously are not counted.
    *
    * @example
-   * const page = `${await registry.metrics()}\n${client.metrics()}`; // beside those of prom-client
+   * const body = `${await registry.metrics()}\n${client.metrics()}`; // after the metrics of prom-client
    */
   metrics(): string {
     return this.#metrics.text();
   }
 
   /**
-   * Closes all connections. Calls that are still under way reject with `CANCELLED`. If a write was already sent, its
-   * outcome is "unknown". Safe to call twice.
+   * Closes all connections. Calls in flight reject with `CANCELLED`. If a write was already sent, its outcome is
+   * "unknown". Safe to call twice.
    *
    * The signals of the client's sessions and locks abort, and their leases expire after their TTL. A client of an
-   * embedded member revokes them first, as `node.close()` does.
+   * embedded member revokes these leases first, as `node.close()` does.
    */
   async close(): Promise<void> {
     const revoking = this.host.isInProcess ? this.host.sessions.revokeAll() : undefined;
@@ -569,7 +570,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     await this.close();
   }
 
-  /** Asks this member and no other. Use it only for requests that change nothing. */
+  /** Sends the request to this member only, without failover. Use it only for read-only requests. */
   async #ask<Q extends Request>(endpoint: string, request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
     check(text, endpoint, "endpoint");
     if (this.#closed) return rejectYielding(this.#clock, closedError());
@@ -580,13 +581,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       try {
         return await channel.call(request, { timeoutMs: Math.max(1, deadline - this.#clock.now()), signal });
       } catch (error) {
-        // The connection may be from before a restart of the member, so try a new one.
+        // The connection may predate a restart of the member, so retry once on a new connection.
         if (attempts > 1 || !StoreError.is(error, "CONNECTION_LOST")) throw forCaller(error);
       }
     }
   }
 
-  /** Checks that the call may begin, and returns the time. */
+  /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */
   #begin({ signal }: RequestOptions): number {
     if (this.#closed) throw closedError();
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
@@ -594,11 +595,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Connects to any member. While none can be reached, tries again until the call's deadline, because the cluster may
-   * just be starting. Gives up earlier if the members are full.
+   * Connects to any member. While none is reachable, retries until the call's deadline, because the cluster may still
+   * be starting. Gives up earlier if the members are at their connection limit.
    *
-   * With an `endpoint`, connects only there, because the caller wants to know whether this member runs. Then it tries
-   * again only if the member cannot log the user in yet.
+   * With an `endpoint`, connects only to that member, because the caller wants to know whether it is up. It then
+   * retries only if the member cannot authenticate the user yet.
    */
   async #connected(
     request: Request,
@@ -640,8 +641,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /**
-   * Waits for a connection or a pause, until the call's deadline at most. No attempt is under way, so the outcome of an
-   * error is "rejected".
+   * Waits for a connection or a backoff, at most until the call's deadline. No attempt is in flight, so an error has
+   * the outcome "rejected".
    */
   #within<T>(
     request: Request,
@@ -652,9 +653,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   ): Promise<T> {
     return new Promise((resolve, reject) => {
       const size = sizeOf(request);
-      // One request may exceed the limit. If it is too large for the member, the channel says so.
+      // A single request may exceed the limit. If it is too large for the member, the channel rejects it.
       if (this.#waitingCalls >= WAITING_MAX || this.#waitingBytes >= WAITING_BYTES_MAX) {
-        promise.catch(() => {}); // Other calls may wait for it, and handle its error.
+        promise.catch(() => {}); // Other calls may be waiting for this promise, and handle its error.
         throw new StoreError("TOO_MANY_REQUESTS");
       }
       this.#waitingCalls += 1;
@@ -673,7 +674,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       };
       const timer = this.#clock.after(Math.max(0, deadline - this.#clock.now()), () => end(late(cause)));
       this.#waits.add(end);
-      // The signal may have aborted since the last attempt ended.
+      // The signal may have aborted since the last attempt.
       forget = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
       promise.then(
         (value) => {
@@ -690,14 +691,16 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 }
 
 /**
- * The error of a member that is full, or that misses others. Later attempts may say less: a busy member closes
- * connections without a reason.
+ * Whether the error reports a member at its connection limit, or missing members. Later errors may be less informative:
+ * an overloaded member closes connections without a reason.
  */
 function saysMore(error: unknown): boolean {
   return StoreError.is(error) && (error.code === "TOO_MANY_CONNECTIONS" || "missingMembers" in error.details);
 }
 
-/** No time is left. The error says so if no member could be reached, or if too few members run. */
+/**
+ * The error for an exceeded deadline. It reports the cause if no member was reachable, or if too few members are up.
+ */
 function late(cause: unknown): StoreError {
   if (StoreError.is(cause) && mayReconnect(cause) && !mustLogInLater(cause)) return unreachable(cause);
   const { code, message } = new StoreError("DEADLINE_EXCEEDED");
@@ -710,7 +713,7 @@ function late(cause: unknown): StoreError {
   });
 }
 
-/** No member could be reached, so the request was not sent. */
+/** No member was reachable, so the request was not sent. */
 function unreachable(error: unknown): StoreError {
   const { message } = FAILURES.UNAVAILABLE;
   const isSaid = StoreError.is(error) && error.message.startsWith(`${message}:`);
@@ -718,7 +721,7 @@ function unreachable(error: unknown): StoreError {
   return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });
 }
 
-/** About how many bytes the request takes while it waits. */
+/** The estimated memory of a waiting request, in bytes. */
 function sizeOf(request: Request): number {
   switch (request.kind) {
     case "range":
@@ -733,7 +736,7 @@ function sizeOf(request: Request): number {
   }
 }
 
-/** The client of `connect`. Throws `BAD_CONFIG`. */
+/** Creates the client for `connect`. Throws `BAD_CONFIG`. */
 export function openClient(
   options: ConnectionOptions,
   world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener">,

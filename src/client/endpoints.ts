@@ -1,6 +1,6 @@
 /**
- * Chooses the member for the next call. The client remembers which endpoints failed lately, so that calls do not wait
- * for a dead member. Members report their leader, so the client can switch to the leader.
+ * Endpoint selection and failover: chooses the member for the next call. The client remembers which endpoints failed
+ * recently, so that calls do not wait for a dead member. Members report their leader, so the client can switch to it.
  */
 import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
@@ -23,29 +23,29 @@ export interface EndpointsOptions {
   readonly dial: Dial;
   readonly dialTimeoutMs: number;
   readonly listener?: ClientObserver | undefined;
-  /** False: `Endpoints.turnToLeader` does nothing. */
+  /** If false, `Endpoints.turnToLeader` does nothing. */
   readonly preferLeader: boolean;
 }
 
-/** If an endpoint has not answered after this time, the next one is tried as well. */
+/** If an endpoint has not responded after this time, the next one is dialed in parallel. */
 const NEXT_AFTER_MS = 150;
 /** For this long after a failure, an endpoint is tried only after the others. */
 const REMEMBERED_MS = 10_000;
 /**
- * Most elections take less time, so a member that has no leader for this long is probably cut off. If no other
- * endpoint works, the client then connects to the same address again, up to `LEADERLESS_TRIES` times, because another
- * member may answer there.
+ * Most elections take less time, so a member without a leader for this long is probably partitioned. If no other
+ * endpoint works, the client then redials the same address, up to `LEADERLESS_TRIES` times, because another member may
+ * be behind it.
  */
 const LEADERLESS_MS = 1_000;
 const LEADERLESS_TRIES = 3;
 /**
- * If a member cannot log the user in yet, the client asks it again after this time at the earliest. Thousands of calls
- * may wait for the login, and the member is busy.
+ * The minimum delay before redialing a member that cannot authenticate the user yet. Thousands of calls may be waiting
+ * for authentication, and the member is busy.
  */
 const LOGIN_PAUSE_MS = 250;
-/** A connected client asks this often where the members are. */
+/** How often a connected client refreshes the addresses of the members. */
 const MEMBERS_MS = 60_000;
-/** Callers of `status`, `hashKv` and `snapshot` may name other endpoints. The client remembers at most this many. */
+/** Callers of `status`, `hashKv` and `snapshot` may name other endpoints. The client caches at most this many. */
 const NAMED_MAX = 64;
 
 class Target {
@@ -54,14 +54,14 @@ class Target {
   channel: ClientChannel | undefined;
   dialing: Promise<ClientChannel> | undefined;
   seeking: Promise<boolean> | undefined;
-  /** The member that answered there last. */
+  /** The member that last responded at this endpoint. */
   memberId: MemberId | undefined;
   failedAt: number | undefined;
-  /** The member's last answer to a login that may succeed later. */
+  /** The member's last retryable authentication error. */
   refusal: { readonly error: unknown; readonly until: number } | undefined;
   /** Runs while the member behind the channel knows no leader. */
   leaderless: Timer | undefined;
-  /** Runs while there is a channel. */
+  /** Refreshes the addresses of the members while there is a channel. */
   asking: Timer | undefined;
 
   constructor(endpoint: string, { clock, dial, dialTimeoutMs }: EndpointsOptions, over: AbortSignal) {
@@ -73,27 +73,27 @@ class Target {
 export class Endpoints implements Route {
   readonly #o: EndpointsOptions;
   readonly #ring: Target[];
-  /** Where the members were when the client last asked. */
+  /** The client URLs of the members, as of the last refresh. */
   #told: readonly string[] = [];
   readonly #named = new Map<string, Target>();
-  /** A random number in [0, 1), so that many clients do not choose the same member, or act at the same time. */
+  /** Jitter in [0, 1), so that many clients do not choose the same member, or act at the same time. */
   readonly #chance: number;
   #at: number;
   current: ClientChannel | undefined;
-  /** The newest leader that a member has reported. */
+  /** The latest leader that a member has reported. */
   leader: LeaderChange | undefined;
   #connecting: Promise<ClientChannel> | undefined;
   #clusterId: ClusterId | undefined;
-  /** Whether the client has had an answer, so that it must stay with its cluster. */
+  /** Whether the client has received a response, and so must stay with its cluster. */
   isUsed: () => boolean = () => false;
   #closed = false;
-  /** Aborts all attempts to connect. */
+  /** Aborts all connection attempts. */
   readonly #over = new AbortController();
 
   constructor(options: EndpointsOptions) {
     this.#o = options;
     this.#ring = [...new Set(options.endpoints)].map((endpoint) => new Target(endpoint, options, this.#over.signal));
-    // Clients with the same list should not all ask the same member.
+    // Clients with the same endpoint list should not all pick the same member.
     this.#chance = options.random.next();
     this.#at = Math.floor(this.#chance * this.#ring.length);
   }
@@ -117,7 +117,7 @@ export class Endpoints implements Route {
     for (const target of usable) {
       if (target.channel !== undefined || target.dialing !== undefined) continue;
       if (target.memberId !== undefined && target.memberId !== leader) continue;
-      this.#dial(target).catch(() => {}); // `#dial` remembers the failure.
+      this.#dial(target).catch(() => {}); // `#dial` records the failure.
     }
   }
 
@@ -150,7 +150,7 @@ export class Endpoints implements Route {
       if (this.#named.size < NAMED_MAX) break;
       if (old.dialing !== undefined) continue;
       const { channel } = old;
-      // The client ends this connection itself, so `#gone` must not report a loss.
+      // The client closes this connection itself, so `#gone` must not report it as lost.
       old.channel = undefined;
       channel?.retire();
       this.#named.delete(name);
@@ -191,11 +191,11 @@ export class Endpoints implements Route {
     const known = this.leader;
     if (known !== undefined && change.term < known.term) return;
     if (known !== undefined && change.term === known.term) {
-      // A member that reports no leader may just be cut off from the leader. Believe the report only if it comes from
-      // the leader itself, or if the client has only this member.
+      // A member that reports no leader may only be partitioned from the leader. Trust the report only if it comes from
+      // the leader itself, or if the client has no other member.
       if (change.member === undefined && this.size > 1 && target.channel?.memberId !== known.member) return;
     } else if (known?.member !== undefined && change.member !== undefined && change.member !== known.member) {
-      // The old leader may hang. Check it now, so that calls to it do not wait for long.
+      // The old leader may be hung. Probe it now, so that calls to it fail quickly.
       for (const { channel } of this.#ring) if (channel?.memberId === known.member) channel.suspect();
     }
     this.leader = change;
@@ -220,7 +220,7 @@ export class Endpoints implements Route {
         if (next < order.length) slow = this.#o.clock.after(NEXT_AFTER_MS, tryNext);
         dialing.then(
           (channel) => {
-            // If a second connection opens, it stays open as a reserve.
+            // If a second connection opens, it stays open as a standby.
             if (settled) return;
             settled = true;
             slow?.cancel();
@@ -245,8 +245,8 @@ export class Endpoints implements Route {
   }
 
   /**
-   * No endpoint works. While the client ran, all members may have moved, one after the other. So adds the addresses that
-   * the members told last, with the scheme of the given endpoints.
+   * Called when no endpoint works. All members may have moved, one by one, since the client was opened. So this adds
+   * the addresses from the last member list, with the scheme of the configured endpoints.
    */
   #connectElsewhere(failure: unknown): Promise<[Target, ClientChannel]> {
     const [scheme = ""] = /^\w+:\/\//.exec(this.#ring[0]!.endpoint) ?? [];
@@ -257,7 +257,9 @@ export class Endpoints implements Route {
     return this.#connectAny();
   }
 
-  /** First the endpoints that did not fail lately, in turn. Then the others, the oldest failure first. */
+  /**
+   * The dial order: first the endpoints without a recent failure, round-robin. Then the others, oldest failure first.
+   */
   #order(): readonly Target[] {
     const turn = [...this.#ring.slice(this.#at), ...this.#ring.slice(0, this.#at)];
     return [
@@ -271,7 +273,7 @@ export class Endpoints implements Route {
   }
 
   #dial(target: Target): Promise<ClientChannel> {
-    // The client was closed, so a call that keeps trying must end.
+    // The client is closed, so a call that is still retrying must fail.
     if (this.#closed) return Promise.reject(closedError());
     if (target.dialing !== undefined) return target.dialing;
     const { clock, dial, dialTimeoutMs } = this.#o;
@@ -309,8 +311,8 @@ export class Endpoints implements Route {
   }
 
   /**
-   * Looks for another member behind the same address, for example behind a proxy. Until one is found, calls go to the
-   * old member.
+   * Redials to find another member behind the same address, for example behind a proxy. Until one is found, calls go to
+   * the old member.
    */
   #seek(target: Target, tries: number): Promise<boolean> {
     const { channel } = target;
@@ -324,7 +326,7 @@ export class Endpoints implements Route {
           if (this.current === channel) this.current = found;
           channel.retire();
         } else {
-          // The old connection has ended meanwhile, so the next call connects again.
+          // The old connection closed in the meantime, so the next call reconnects.
           found.close();
         }
         return true;
@@ -357,7 +359,7 @@ export class Endpoints implements Route {
   }
 
   /**
-   * A member that stays without a leader answers late or never. If no other endpoint works, look for another member
+   * A member that stays without a leader responds late or never. If no other endpoint works, look for another member
    * behind the same address.
    */
   #mindLeader(target: Target, channel: ClientChannel, change: LeaderChange | undefined): void {
@@ -373,9 +375,9 @@ export class Endpoints implements Route {
   }
 
   /**
-   * A wrong address must not cause writes in another cluster. So the client only accepts members of the first cluster
-   * that it has reached. But if that cluster has failed before it gave any answer, the client may change to another one:
-   * the first member may have been left behind when its cluster was restored.
+   * A wrong address must not cause writes to another cluster. So the client accepts only members of the first cluster
+   * that it reached. If that cluster fails before its first response, the client may switch to another one: the first
+   * member may have been left behind when its cluster was restored.
    */
   #check(target: Target, channel: ClientChannel): void {
     const { clusterId } = channel;
@@ -417,42 +419,42 @@ export class Endpoints implements Route {
   }
 }
 
-/** The client got no connection, or lost it. */
+/** The client could not connect, or lost its connection. */
 const UNREACHED: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TOO_MANY_CONNECTIONS"]);
-/** With these errors a member answers a login that may succeed later. For example, many other users log in now. */
+/** The retryable authentication errors. For example, many other users may be authenticating right now. */
 const NO_LOGIN_YET: ReadonlySet<ErrorCode> = new Set([
   ...(["TOO_MANY_REQUESTS", "TIMEOUT", "NO_LEADER", "LEADER_CHANGED", "STOPPED"] as const),
 ]);
 
-/** A member was reached, but it cannot log the user in yet. */
+/** Whether a member was reached, but cannot authenticate the user yet. */
 export function mustLogInLater(error: unknown): boolean {
   return StoreError.is(error) && NO_LOGIN_YET.has(error.code);
 }
 
-/** Whether a later attempt may connect. False, for example, if the member has another protocol version. */
+/** Whether a later connection attempt may succeed. False, for example, if the member has another protocol version. */
 export function mayReconnect(error: unknown): boolean {
   return !StoreError.is(error) || UNREACHED.has(error.code) || mustLogInLater(error);
 }
 
-/** All members would give the same answer. A token is different: another member may accept it. */
+/** All members would reject the same password. A token is different: another member may accept it. */
 function isWrongPassword(error: unknown): boolean {
   return StoreError.is(error, "UNAUTHENTICATED") && !isLoginOver(error.message);
 }
 
 /**
- * Joins the errors of all endpoints into one. The result is temporary if one of them is, unless most of the endpoints
- * now belong to another cluster.
+ * Combines the errors of all endpoints into one. The result is retryable if any of them is, unless most of the
+ * endpoints now belong to another cluster.
  */
 function noneAnswered(reasons: readonly unknown[]): unknown {
   if (reasons.length === 1 || !reasons.some(mayReconnect)) return reasons.at(-1);
-  // A member that has answered the login says more than members that cannot be reached.
+  // An authentication error from a reachable member is more informative than the errors of unreachable members.
   const answer = reasons.find(mustLogInLater);
   if (answer !== undefined) return answer;
   // The others may never come back, for example if the cluster now has fewer members.
   const foreign = reasons.filter((reason) => StoreError.is(reason, "CLUSTER_MISMATCH"));
   if (foreign.length * 2 > reasons.length) return foreign[0];
   const texts = reasons.map((reason) => textOf(reason));
-  // `TOO_MANY_CONNECTIONS` says more than `UNAVAILABLE`.
+  // `TOO_MANY_CONNECTIONS` is more informative than `UNAVAILABLE`.
   const full = reasons.find((reason) => StoreError.is(reason, "TOO_MANY_CONNECTIONS"));
   return new StoreError(full === undefined ? "UNAVAILABLE" : "TOO_MANY_CONNECTIONS", {
     message: `quorate: ${[...new Set(texts)].join("; ")}`,
@@ -460,7 +462,7 @@ function noneAnswered(reasons: readonly unknown[]): unknown {
   });
 }
 
-/** The text of an error without `quorate: `, for use within another message. */
+/** The message of an error without the prefix `quorate: `, for use inside another message. */
 export function textOf(error: unknown): string {
   return messageOf(error).replace(/^quorate: /, "");
 }

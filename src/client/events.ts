@@ -1,24 +1,22 @@
 /**
- * The events that a client reports about its connections and calls. They go to a logger, and in Node.js to everybody in
- * the process who listens.
+ * Client events: what a client reports about its connections and calls. They go to a logger, and in Node.js to a
+ * diagnostics channel.
  */
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Request } from "../protocol/requests.ts";
 
-/**
- * What happened to a client. In Node.js, `diagnostics_channel` publishes these events under the name "quorate:client".
- */
+/** An event in a client. In Node.js, `diagnostics_channel` publishes these events on the channel "quorate:client". */
 export type ClientEvent =
-  /** The client has connected to a member, for the first time or again. */
+  /** The client connected or reconnected to a member. */
   | { readonly kind: "connected"; readonly endpoint: string; readonly member: string | undefined }
-  /** A connection ended, and the client did not close it. */
+  /** A connection was lost: the client did not close it. */
   | { readonly kind: "disconnected"; readonly endpoint: string }
-  /** The cluster has another leader. `undefined`: the client knows of none now. */
+  /** The leader changed. `undefined` means that the client currently knows no leader. */
   | { readonly kind: "leader"; readonly leader: string | undefined }
-  /** An attempt failed, and the client repeats the call. */
+  /** An attempt failed, and the client retries the call. */
   | { readonly kind: "retry"; readonly request: Request["kind"]; readonly attempts: number; readonly error: unknown }
-  /** A call is over. `ms` counts all its attempts. */
+  /** A call completed. `ms` includes all its attempts. */
   | {
       readonly kind: "call";
       readonly request: Request["kind"];
@@ -28,18 +26,15 @@ export type ClientEvent =
     };
 
 export interface ClientObserver {
-  /** True if the listener wants to hear of every call, and not only of slow and failed ones. */
+  /** True if the listener wants an event for every call, not only for slow and failed ones. */
   readonly hearsCalls: boolean;
   tell(event: ClientEvent): void;
 }
 
-/** A call that takes longer is worth a line in the log. */
+/** Calls that take at least this long are logged as slow. */
 export const SLOW_MS = 1_000;
 
-/**
- * Returns a listener that writes the events to `log`, except those of quick calls, and passes all of them on to
- * `other`.
- */
+/** Returns a listener that logs the events to `log`, except those of fast calls, and forwards all events to `other`. */
 export function withLog(log: Logger | undefined, other: ClientObserver | undefined): ClientObserver | undefined {
   if (log === undefined) return other;
   return {
@@ -51,7 +46,7 @@ export function withLog(log: Logger | undefined, other: ClientObserver | undefin
       try {
         write(log, event);
       } catch {
-        // If the logger throws, ignore its error. Otherwise a confirmed write would seem to have failed.
+        // Ignore errors of the logger. Otherwise an acknowledged write would appear to have failed.
       }
     },
   };

@@ -1,44 +1,45 @@
 /**
- * The client's part of exactly-once writes (design section 7). The client registers with the cluster and numbers its
- * writes. A write keeps its number through every attempt, so the cluster applies it once. When the call of a write is
- * over, the client's next write acknowledges its number. Then the cluster refuses attempts that arrive late.
+ * Exactly-once writes, client side (thesis 6.3; design section 7). The client registers a client session with the
+ * cluster, and gives each write a sequence number. A write keeps its number across retries, so the cluster can
+ * deduplicate it. Once a write's call has completed, the client's next write acknowledges its number. The cluster then
+ * rejects attempts that arrive late.
  *
- * A registration has room for 1,024 numbers, counted from the lowest number whose call is not over. So one slow call
- * can make a registration full. Then the client uses another registration.
+ * A registration has a window of 1,024 sequence numbers, starting at the lowest number still in flight. So one slow
+ * call can fill a registration's window. The client then uses another registration.
  */
 import type { OperationId } from "../protocol/channel.ts";
 
-/** The cluster's limit for one registration (state-machine/client-sessions.ts). */
+/** The cluster's limit on the window of one registration (state-machine/client-sessions.ts). */
 const OPEN_MAX = 1_024;
-/** With this many registrations, there is a number for each of the 65,536 calls that a channel accepts at one time. */
+/** This many registrations provide a sequence number for each of the 65,536 calls that a channel accepts at a time. */
 const REGISTRATIONS_MAX = 64;
 
-/** One write, through all its attempts. */
+/** One write, across all its attempts. */
 export interface ClientOperation extends OperationId {
   readonly registration: Registration;
 }
 
 export class Registration {
   readonly clientId: number;
-  /** The cluster has forgotten the registration. */
+  /** Whether the cluster has expired this client session. */
   isExpired = false;
   #next = 1;
   #lowest = 1;
-  /** 1 if the call with this number (modulo `OPEN_MAX`) is over. */
+  /** A ring buffer: 1 if the call with this sequence number (modulo `OPEN_MAX`) has completed. */
   readonly #over = new Uint8Array(OPEN_MAX);
 
   constructor(clientId: number) {
     this.clientId = clientId;
   }
 
-  /** The next number. Undefined if the registration is full or has expired. */
+  /** Allocates the next sequence number. Returns undefined if the window is full or the registration has expired. */
   take(): ClientOperation | undefined {
     if (this.isExpired || this.#next - this.#lowest >= OPEN_MAX) return undefined;
     const { clientId } = this;
     return { clientId, sequence: this.#next++, lowestUnacknowledged: this.#lowest, registration: this };
   }
 
-  /** Call this once for each write, when its call is over. */
+  /** Call this once for each write, when its call has completed. */
   ended({ sequence }: ClientOperation): void {
     this.#over[sequence % OPEN_MAX] = 1;
     while (this.#lowest < this.#next && this.#over[this.#lowest % OPEN_MAX] === 1) {
@@ -49,13 +50,13 @@ export class Registration {
 }
 
 export class Registrations {
-  /** The cluster is an etcd, so writes have no numbers. */
+  /** True if the cluster is an etcd, so writes have no sequence numbers. */
   areUnsupported = false;
-  /** Writes take their numbers from the first registration. */
+  /** Writes take their sequence numbers from the first registration. */
   #all: Registration[] = [];
   #pending: Promise<void> | undefined;
 
-  /** A number for a write. Undefined if no registration has room. */
+  /** Allocates a sequence number for a write. Returns undefined if no registration has capacity. */
   take(): ClientOperation | undefined {
     const taken = this.#all[0]?.take();
     if (taken !== undefined) return taken;
@@ -69,12 +70,12 @@ export class Registrations {
     return undefined;
   }
 
-  /** Whether the client may register once more. */
+  /** Whether the client may add another registration. */
   get hasRoom(): boolean {
     return this.#all.length < REGISTRATIONS_MAX;
   }
 
-  /** Calls that wait at the same time share one `register`, and its error. */
+  /** Adds a registration. Concurrent callers share one call of `register`, and its error. */
   more(register: () => Promise<number>): Promise<void> {
     this.#pending ??= register()
       .then((clientId) => {

@@ -3,14 +3,14 @@ import { Client } from "./client.ts";
 import type { Route } from "./route.ts";
 
 /**
- * Makes a client of the member in this process, without a socket. `status` and `hashKv` ask that member, whatever
- * endpoint the caller names.
+ * Creates a client of the embedded member, without a socket. `status` and `hashKv` query that member, whatever endpoint
+ * the caller names.
  */
 export function inProcessClient({
   channel,
   ...options
 }: { readonly channel: Channel } & ConstructorParameters<typeof Client>[1]): Client {
-  // There is no other member that the client could turn to.
+  // There is no other member to fail over to.
   const route: Route = {
     size: 0,
     current: channel,

@@ -1,4 +1,4 @@
-/** The calls on keys, which clients and namespaces share. */
+/** The key-value API, shared by clients and namespaces. */
 
 import { unshared } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
@@ -57,17 +57,20 @@ import {
   type WatchOptions,
 } from "./watch.ts";
 
-/** Puts with a `ttl` take several requests each. If all were begun at once, their leases could end before the puts. */
+/**
+ * A put with a `ttl` takes several requests. If all such puts started at once, their leases could expire before the
+ * keys are written.
+ */
 const EXPIRING: AdmissionLimits = { calls: 512, bytes: 8 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
 
-/** The parts of a client that recipes use. */
+/** The parts of a client that the concurrency primitives use. */
 export interface ClientHost {
   readonly timeoutMs: number;
-  /** The value of the keys of this client's locks. It tells people who holds a lock. */
+  /** The value stored in this client's lock keys. It shows operators which process holds a lock. */
   readonly holder: string;
   readonly clock: Clock;
   readonly random: Random;
-  /** The client uses only the member in its own process. */
+  /** Whether the client uses only the embedded member. */
   readonly isInProcess: boolean;
   /** The prefix of the namespace. Empty for the client itself. */
   readonly prefix: Uint8Array;
@@ -76,7 +79,7 @@ export interface ClientHost {
   readonly sessions: OpenSessions;
 }
 
-/** An urgent request does not queue behind the application's other requests, because a lock depends on it. */
+/** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
 export type Priority = "urgent" | undefined;
 
 export abstract class Keys {
@@ -85,29 +88,32 @@ export abstract class Keys {
   /** @internal */
   abstract readonly host: ClientHost;
 
-  /** @internal Sends any request. The caller may change it as soon as this has returned. */
+  /** @internal Sends any request. The caller may modify it as soon as this returns. */
   abstract request<Q extends Request>(
     request: Q,
     options?: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>>;
 
-  /** @internal Like `request`, but does not copy the request. Nobody may change it afterwards. */
+  /** @internal Like `request`, but does not copy the request, so it must not be modified afterwards. */
   protected abstract send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
 
   /** @internal */
   protected abstract follow(key: string | Uint8Array, options: WatchOptions): Watch;
 
-  /** @internal Answers a serializable read at once if the member runs in this process. `undefined`: use `send`. */
+  /**
+   * @internal Serves a serializable read synchronously if the member is embedded. Returns `undefined` if the caller
+   * must use `send`.
+   */
   protected answerNow(_request: RangeRequest, _options: RequestOptions): Response<RangeResult> | undefined {
     return undefined;
   }
 
   /**
-   * Reads one key, or all keys of a range. By default the read is linearizable: it sees every write that was confirmed
-   * before the call. If nothing is found, `kvs` is empty.
+   * Reads one key, or all keys in a range. By default the read is linearizable: it sees every write that was
+   * acknowledged before the call. If nothing is found, `kvs` is empty.
    *
-   * Throws `EMPTY_KEY`, `COMPACTED`, `FUTURE_REVISION`, `TIMEOUT`, `UNAVAILABLE`. It is safe to repeat a read.
+   * Throws `EMPTY_KEY`, `COMPACTED`, `FUTURE_REVISION`, `TIMEOUT`, `UNAVAILABLE`. A read is always safe to retry.
    *
    * @example
    * const { kvs } = await client.get("jobs/", { prefix: true, limit: 10 });
@@ -121,12 +127,12 @@ export abstract class Keys {
   }
 
   /**
-   * Reads the folders and keys directly below `prefix`. The separator (default `/`) ends the name of a folder. A folder
-   * with a million keys costs no more than one with a thousand. For the next page, pass the last entry's key as
+   * Lists the direct children of `prefix`: its folders and keys. A folder name ends with the separator (default `/`). A
+   * folder with a million keys costs no more than one with a thousand. For the next page, pass the last entry's key as
    * `after`.
    *
-   * While authentication is on, the answer leaves out everything that the user may not read. Throws `COMPACTED`,
-   * `FUTURE_REVISION`, `INVALID_REQUEST`, `TIMEOUT`, `UNAVAILABLE`.
+   * While authentication is enabled, the response omits everything that the user has no permission to read. Throws
+   * `COMPACTED`, `FUTURE_REVISION`, `INVALID_REQUEST`, `TIMEOUT`, `UNAVAILABLE`.
    *
    * @example
    * const { entries } = await client.level("jobs/");
@@ -143,7 +149,8 @@ export abstract class Keys {
   }
 
   /**
-   * Reads the value of one key as text. `undefined` if the key does not exist. Throws the same errors as `get`.
+   * Reads the value of one key as a string. Returns `undefined` if the key does not exist. Throws the same errors as
+   * `get`.
    *
    * @example
    * const greeting = (await client.getText("greeting")) ?? "hello";
@@ -154,9 +161,9 @@ export abstract class Keys {
   }
 
   /**
-   * Reads the value of one key as JSON. `undefined` if the key does not exist. `validator` gives the result its type: a
-   * schema of zod, valibot or another library that follows Standard Schema, or a function. Throws `INVALID_VALUE` if
-   * the value does not fit, and the same errors as `get`.
+   * Reads the value of one key as JSON. Returns `undefined` if the key does not exist. `validator` validates the value
+   * and gives it its type. It is a Standard Schema (zod, valibot and others), or a function. Throws `INVALID_VALUE` if
+   * the value is invalid, and the same errors as `get`.
    *
    * @example
    * const user = await client.getJson("users/7", v.object({ name: v.string() }));
@@ -177,11 +184,11 @@ export abstract class Keys {
   }
 
   /**
-   * Iterates over all keys that begin with `prefix`, in their order, however many there are. It reads them in pages.
-   * All pages show the store at the same revision. The loop yields to the event loop every few milliseconds.
+   * Iterates over all keys that start with `prefix`, in key order, with automatic pagination. All pages are read at the
+   * same revision. The loop yields to the event loop every few milliseconds.
    *
-   * Throws the same errors as `get`. It throws `COMPACTED` if that revision is compacted before the last page was read:
-   * begin again then.
+   * Throws the same errors as `get`. Throws `COMPACTED` if that revision is compacted before the last page is read. In
+   * that case, start over.
    *
    * @example
    * for await (const kv of client.list("jobs/")) console.log(kv.keyText(), kv.json());
@@ -197,13 +204,13 @@ export abstract class Keys {
   }
 
   /**
-   * Writes one key. Resolves once a majority of the members has the write on disk.
+   * Writes one key. Resolves once a quorum of the members has persisted the write.
    *
-   * Throws `EMPTY_KEY`, `LEASE_NOT_FOUND`, `KEY_NOT_FOUND`, `VALUE_PROVIDED`, `LEASE_PROVIDED`, `REQUEST_TOO_LARGE`,
-   * `NO_SPACE`, `TOO_MANY_REQUESTS`: nothing was written. If time runs out or the signal aborts before an answer came,
-   * the error is `TIMEOUT`, `LEADER_CHANGED`, `CONNECTION_LOST`, `CANCELLED` or another with outcome "unknown": read
-   * the key to see whether it was written. `RESULT_NOT_KEPT` has outcome "applied": it was written, but its result is
-   * lost.
+   * After `EMPTY_KEY`, `LEASE_NOT_FOUND`, `KEY_NOT_FOUND`, `VALUE_PROVIDED`, `LEASE_PROVIDED`, `REQUEST_TOO_LARGE`,
+   * `NO_SPACE` or `TOO_MANY_REQUESTS`, nothing was written. If the call times out or the signal aborts before a
+   * response arrives, the error is `TIMEOUT`, `LEADER_CHANGED`, `CONNECTION_LOST`, `CANCELLED` or another with the
+   * outcome "unknown". Read the key to see whether it was written. `RESULT_NOT_KEPT` has the outcome "applied": the key
+   * was written, but the result is lost.
    *
    * @example
    * const { revision } = await client.put("jobs/7", JSON.stringify({ state: "running" }));
@@ -214,7 +221,7 @@ export abstract class Keys {
     value: string | Uint8Array,
     options: PutOptions & TtlOptions & RequestOptions = {},
   ): Promise<PutOutcome> {
-    // Not `async`, to save time: programs start hundreds of thousands of puts.
+    // Not `async`, for speed: applications issue hundreds of thousands of puts.
     let sending: Promise<Response<PutResult>>;
     try {
       check(PUT_OPTIONS, options);
@@ -228,9 +235,9 @@ export abstract class Keys {
   }
 
   /**
-   * Puts the key on a new lease of its own, in a transaction that also reads the key's old lease. If an earlier put
-   * with a `ttl` has made the old lease, it is revoked, unless a program has put other keys on it. A lease that is not
-   * revoked ends by itself. With an etcd, none is revoked, because etcd does not know `ifEmpty`.
+   * Attaches the key to a new, dedicated lease, in a transaction that also reads the key's old lease. If an earlier put
+   * with a `ttl` created the old lease, it is revoked, unless an application has attached other keys to it. A lease
+   * that is not revoked expires by itself. Against etcd, no lease is revoked, because etcd does not support `ifEmpty`.
    */
   async #putFor(
     ttl: number,
@@ -253,7 +260,7 @@ export abstract class Keys {
     try {
       await this.lease.grant(ttl, { ...call(), id }).catch((error: unknown) => {
         if (StoreError.is(error) && error.outcome === "rejected") id = NO_LEASE;
-        // Whatever became of the lease, the key was not written.
+        // Whether or not the lease was granted, the key was not written.
         throw forCaller(error, "rejected");
       });
       const put = op.put(key, value, { ...options, lease: id });
@@ -261,7 +268,7 @@ export abstract class Keys {
         .then(op.get(key, { keysOnly: true }), put)
         .commit()
         .catch(async (error: unknown) => {
-          // The user may write the key, but perhaps not read it. Then the old lease ends by itself.
+          // The user may have permission to write the key, but not to read it. The old lease then expires by itself.
           if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
           const alone = await this.txn(call()).then(put).commit();
           return { header: alone.header, results: [undefined, alone.results[0]] as const };
@@ -273,7 +280,8 @@ export abstract class Keys {
       return { header, ...results[1] };
     } catch (error) {
       if (id !== NO_LEASE && StoreError.is(error) && error.outcome === "rejected") {
-        // Revoke the lease even if the caller has given up: its TTL may be days. But do not make that caller wait.
+        // Revoke the lease even if the caller has given up, because its TTL may be days. But do not make that caller
+        // wait.
         if (signal?.aborted === true || clock.now() >= deadline) void this.lease.revoke(id).catch(() => {});
         else await this.lease.revoke(id, call()).catch(() => {});
       }
@@ -284,8 +292,8 @@ export abstract class Keys {
   }
 
   /**
-   * Deletes one key, or all keys of a range, in one revision. If there is nothing to delete, `deleted` is 0. Throws the
-   * same errors as `put`.
+   * Deletes one key, or all keys in a range, atomically in one revision. If there is nothing to delete, `deleted` is 0.
+   * Throws the same errors as `put`.
    *
    * @example
    * const { deleted } = await client.delete("jobs/", { prefix: true });
@@ -297,8 +305,9 @@ export abstract class Keys {
   }
 
   /**
-   * Begins a transaction. If all conditions of `if` hold, the operations of `then` run, otherwise those of `else`.
-   * All changes get the same revision. The compiler knows the type of each result from its operation.
+   * Starts building an atomic transaction, for example a compare-and-swap. If all conditions of `if` hold, the
+   * operations of `then` run, otherwise those of `else`. All changes get the same revision. The type of each result is
+   * inferred from its operation.
    *
    * @example
    * const created = await client
@@ -315,12 +324,12 @@ export abstract class Keys {
   }
 
   /**
-   * Watches one key, or all keys of a range. Each batch holds all changes of one or more whole revisions, in order. No
-   * change is missed and none comes twice.
+   * Watches one key, or all keys in a range. Each response contains all events of one or more complete revisions, in
+   * order. No event is missed or duplicated.
    *
-   * If a connection, the leader or a member is lost, the watch continues on another member. If the next changes have
-   * been compacted, it ends with `COMPACTED`. It also ends with `close()`, with `signal`, and when you leave a `for
-   * await` loop. A slow reader does not fill the server's memory. Throws `INVALID_REQUEST`.
+   * If a connection, the leader or a member is lost, the watch resumes on another member. If the next events have been
+   * compacted, it fails with `COMPACTED`. To cancel it, call `close()`, abort `signal`, or leave the `for await` loop.
+   * Backpressure keeps a slow reader from filling the server's memory. Throws `INVALID_REQUEST`.
    *
    * @example
    * for await (const { revision, events } of client.watch("jobs/", { prefix: true })) {
@@ -333,8 +342,8 @@ export abstract class Keys {
   }
 
   /**
-   * Reads what is there now, and watches every change after it, with no gap between the two. Throws the same errors as
-   * `get` and `watch`.
+   * Reads the current key-values, and watches every later change, with no gap between the two. Throws the same errors
+   * as `get` and `watch`.
    *
    * @example
    * const { kvs, watch } = await client.getAndWatch("config/", { prefix: true });
@@ -346,7 +355,7 @@ export abstract class Keys {
     check(GET_AND_WATCH_OPTIONS, options);
     const { prefix: _, fromKey: __, timeoutMs, ...watching } = options;
     const { signal } = options;
-    // The caller may change its bytes during the read, so both calls use this copy.
+    // The caller may modify its bytes during the read, so both calls use this copy.
     const { key: first, rangeEnd } = selection(key, options);
     const now = await this.get(first, { rangeEnd, signal, timeoutMs });
     return { ...now, watch: this.watch(first, { ...watching, rangeEnd, startRevision: now.header.revision + 1 }) };
@@ -354,8 +363,8 @@ export abstract class Keys {
 }
 
 /**
- * The id of the lease for a put with a `ttl`: the checksum of the key (32 bits), and 31 random bits. So every client
- * can see whether a lease was made for this key alone. By chance, one in four billion other leases looks the same.
+ * The lease id for a put with a `ttl`: the checksum of the key (32 bits), followed by 31 random bits. So every client
+ * can tell whether a lease is dedicated to this key. One in four billion other leases matches by chance.
  */
 function leaseOf(key: Uint8Array, random: Random): LeaseId {
   return leaseId((BigInt(crc32(key)) << 31n) | BigInt(Math.floor(random.next() * 2 ** 31)));

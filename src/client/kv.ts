@@ -1,4 +1,6 @@
-/** Makes requests from the caller's arguments, and the caller's objects from the results. */
+/**
+ * Key-value options and responses. Builds requests from the caller's arguments, and public objects from the results.
+ */
 
 import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
@@ -22,29 +24,29 @@ import { prefixEnd, ZERO } from "../protocol/range.ts";
 import type { DeleteRangeRequest, LevelRequest, PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";
 import type { DeleteRangeResult, LevelEntry, PutResult, RangeResult, Response } from "../protocol/responses.ts";
 
-/** Options of every call. */
+/** The options that every call accepts. */
 export interface RequestOptions {
-  /** Ends the call with `CANCELLED`. A write may still happen, unless the error's `outcome` is "rejected". */
+  /** Cancels the call with `CANCELLED`. A write may still be applied, unless the error's `outcome` is "rejected". */
   readonly signal?: AbortSignal | undefined;
   /**
-   * Milliseconds for the whole call, with all its attempts and pauses. Default: the `timeoutMs` of the client, which is
-   * 5,000 unless you set it. After that the call ends with `DEADLINE_EXCEEDED` or `TIMEOUT`.
+   * The timeout for the whole call in milliseconds, including retries and backoff. Default: the client's `timeoutMs`,
+   * which defaults to 5,000. On timeout, the call fails with `DEADLINE_EXCEEDED` or `TIMEOUT`.
    */
   readonly timeoutMs?: number | undefined;
 }
 
 export const CALL: Fields<RequestOptions> = { signal, timeoutMs: aboveZero };
-/** The options of loops that go on until the caller leaves them. */
+/** The options of iterators that run until the caller leaves the loop. */
 export const SIGNAL_OPTION: Shape<Pick<RequestOptions, "signal">> = object({ signal });
 export const CALL_OPTIONS: Shape<RequestOptions> = object(CALL);
 
-/** Selects more keys than the one that the call names. Set at most one of the three. */
+/** Selects a range of keys instead of a single key. Set at most one of the three options. */
 export interface RangeSelection {
-  /** Every key that begins with the given key. An empty key selects all keys. */
+  /** Selects every key that starts with the given key. An empty key selects all keys. */
   readonly prefix?: boolean | undefined;
-  /** The given key and every key after it, in the order of their bytes. */
+  /** Selects the given key and every key after it, in byte order. */
   readonly fromKey?: boolean | undefined;
-  /** The given key and every key after it, up to `rangeEnd`, which is not included. */
+  /** Selects the keys from the given key (inclusive) to `rangeEnd` (exclusive). */
   readonly rangeEnd?: string | Uint8Array | undefined;
 }
 
@@ -52,7 +54,7 @@ export const SELECTION: Fields<RangeSelection> = { prefix: flag, fromKey: flag, 
 export const SELECTION_OPTIONS: Shape<RangeSelection> = object(SELECTION);
 
 export interface GetOptions extends RangeSelection {
-  /** Reads the store as it was at this revision. Default: the newest. */
+  /** Reads the store as of this revision. Default: the current revision. */
   readonly revision?: number | undefined;
   /** Returns at most this many key-values; `more` says whether there are others. Default: no limit. */
   readonly limit?: number | undefined;
@@ -60,23 +62,26 @@ export interface GetOptions extends RangeSelection {
   readonly sort?:
     | { readonly by?: SortTarget | undefined; readonly order?: "ascend" | "descend" | undefined }
     | undefined;
-  /** Lets one member answer alone, without asking the others. That is faster, but the answer may be out of date. */
+  /**
+   * Lets the member respond from its local state, without contacting the others. This is faster, but the read may be
+   * stale.
+   */
   readonly serializable?: boolean | undefined;
   /** Returns the keys without their values. */
   readonly keysOnly?: boolean | undefined;
   /** Returns only `count`, and no key-values. */
   readonly countOnly?: boolean | undefined;
-  /** Leaves out keys that were last written before this revision. */
+  /** Excludes keys that were last modified before this revision. */
   readonly minModRevision?: number | undefined;
-  /** Leaves out keys that were last written after this revision. */
+  /** Excludes keys that were last modified after this revision. */
   readonly maxModRevision?: number | undefined;
-  /** Leaves out keys that were created before this revision. */
+  /** Excludes keys that were created before this revision. */
   readonly minCreateRevision?: number | undefined;
-  /** Leaves out keys that were created after this revision. */
+  /** Excludes keys that were created after this revision. */
   readonly maxCreateRevision?: number | undefined;
 }
 
-/** Checks only the type: the server refuses an unknown order or target with etcd's own error. */
+/** Checks only the type: the server rejects an unknown order or target with etcd's own error. */
 const word = (value: unknown): boolean => typeof value === "string";
 const GET: Fields<GetOptions> = {
   ...SELECTION,
@@ -95,15 +100,18 @@ export const GET_OPTIONS: Shape<GetOptions & RequestOptions> = object({ ...GET, 
 export const GET_OP_OPTIONS: Shape<GetOptions> = object(GET);
 
 export interface LevelOptions {
-  /** Ends the name of a folder. Default `/`. */
+  /** The delimiter at the end of a folder name. Default `/`. */
   readonly separator?: string | Uint8Array | undefined;
   /** Returns only entries after this key. For the next page, pass the key of the last entry. */
   readonly after?: string | Uint8Array | undefined;
-  /** Returns at most this many entries; `more` says whether there are others. Default 1,000, which is also the most. */
+  /** Returns at most this many entries; `more` says whether there are others. Default and maximum: 1,000. */
   readonly limit?: number | undefined;
-  /** Reads the store as it was at this revision. Default: the newest. */
+  /** Reads the store as of this revision. Default: the current revision. */
   readonly revision?: number | undefined;
-  /** Lets one member answer alone, without asking the others. That is faster, but the answer may be out of date. */
+  /**
+   * Lets the member respond from its local state, without contacting the others. This is faster, but the read may be
+   * stale.
+   */
   readonly serializable?: boolean | undefined;
 }
 
@@ -124,11 +132,11 @@ export type ListOptions = Pick<GetOptions, "revision" | "keysOnly"> & RequestOpt
 export const LIST_OPTIONS: Shape<ListOptions> = object({ revision: integer, keysOnly: flag, ...CALL });
 
 export interface PutOptions {
-  /** Attaches the key to this lease. Without `lease` or `ignoreLease`, the put takes the key off its lease. */
+  /** Attaches the key to this lease. Without `lease` or `ignoreLease`, the put detaches the key from its lease. */
   readonly lease?: LeaseId | undefined;
   /** Returns the key-value that the put replaced. */
   readonly prevKv?: boolean | undefined;
-  /** Keeps the current value: only the lease changes. The key must exist, and the value given must be empty. */
+  /** Keeps the current value, and changes only the lease. The key must exist, and the given value must be empty. */
   readonly ignoreValue?: boolean | undefined;
   /** Keeps the current lease. The key must exist. */
   readonly ignoreLease?: boolean | undefined;
@@ -142,16 +150,16 @@ export const PUT_OP_OPTIONS: Shape<PutOptions> = object(PUT);
 /** Options of `client.put()`. */
 export interface TtlOptions {
   /**
-   * Deletes the key this many seconds after its last put, and never earlier. Nobody has to renew anything. The user also
-   * needs permission to read the key.
+   * The time to live in seconds. The key expires this long after its last put, and never earlier. No keep-alive is
+   * needed. The user also needs permission to read the key.
    *
-   * **The key can live much longer.** Only time under one leader counts. After each leader election, and each restart of
-   * a single member, the TTL starts again, as in etcd. A long TTL continues from its last checkpoint, which the leader
-   * writes every 5 minutes. So a key never expires if restarts come more often than its TTL. If a value must not be used
-   * after a certain time, such as a one-time code, store that time in the value and check it.
+   * **The key can live much longer.** Only time under one leader counts. After each leader election, and each restart
+   * of a single member, the TTL starts again, as in etcd. A long TTL resumes from its last checkpoint, which the leader
+   * writes every 5 minutes. So a key never expires if restarts are more frequent than its TTL. If a value must not be
+   * used after a certain time, such as a one-time code, store that time in the value and check it.
    *
-   * Such a put costs three to four times as much as others, because it makes a lease of its own. If you write many keys
-   * that end together, grant one lease and use `lease`.
+   * A put with a TTL costs three to four times as much as a plain put, because it grants a dedicated lease. If you
+   * write many keys that expire together, grant one lease and use `lease`.
    */
   readonly ttl?: number | undefined;
 }
@@ -165,17 +173,20 @@ const DELETE: Fields<DeleteOptions> = { ...SELECTION, prevKv: flag };
 export const DELETE_OPTIONS: Shape<DeleteOptions & RequestOptions> = object({ ...DELETE, ...CALL });
 export const DELETE_OP_OPTIONS: Shape<DeleteOptions> = object(DELETE);
 
-/** A key-value as it is read. The caller may change its bytes, and may keep it: it keeps no larger buffer in memory. */
+/**
+ * A key-value that was read from the store. You may modify its bytes, and you may retain it: it pins no larger buffer
+ * in memory.
+ */
 export class StoredKeyValue extends Printable implements KeyValue {
   readonly key: Uint8Array;
-  /** The revision that created the key. A key that was deleted and put again has a new one. */
+  /** The revision that created the key. A key that is deleted and put again gets a new one. */
   readonly createRevision: Revision;
   /** The revision of the last put. */
   readonly modRevision: Revision;
-  /** How often the key was put since it was created: 1 at first. */
+  /** The number of puts since the key was created, starting at 1. */
   readonly version: number;
   readonly value: Uint8Array;
-  /** The lease that the key is on; 0n if it is on none. */
+  /** The lease that the key is attached to, or 0n for none. */
   readonly lease: LeaseId;
 
   constructor(kv: KeyValue) {
@@ -200,7 +211,7 @@ export class StoredKeyValue extends Printable implements KeyValue {
 
   /** The value parsed as JSON. Throws `SyntaxError` if it is not JSON. */
   json<T = unknown>(): T {
-    // Some editors write a byte order mark, which is no JSON.
+    // Some editors write a byte order mark, which is not valid JSON.
     return JSON.parse(this.text().replace(/^\ufeff/, "")) as T;
   }
 }
@@ -208,12 +219,12 @@ export class StoredKeyValue extends Printable implements KeyValue {
 /** The result of `op.get` in a transaction. */
 export interface GetOpResult {
   readonly kind: "get";
-  /** The store's newest revision when it was read. */
+  /** The store's current revision at the time of the read. */
   readonly revision: Revision;
   readonly kvs: readonly StoredKeyValue[];
-  /** True if `limit` has left out some of the keys. */
+  /** True if `limit` cut off some of the keys. */
   readonly more: boolean;
-  /** How many keys the range holds. `limit` and the bounds on revisions do not change it. */
+  /** The total number of keys in the range, regardless of `limit` and the revision filters. */
   readonly count: number;
 }
 /** The result of `op.put` in a transaction. */
@@ -221,40 +232,40 @@ export interface PutOpResult {
   readonly kind: "put";
   /** The revision of this put. */
   readonly revision: Revision;
-  /** With `prevKv`: the key-value that was there before. Absent if there was none. */
+  /** With `prevKv`: the previous key-value. Absent if there was none. */
   readonly prevKv?: StoredKeyValue;
 }
 /** The result of `op.delete` in a transaction. */
 export interface DeleteOpResult {
   readonly kind: "delete";
-  /** The revision of this deletion. If nothing was deleted, the store's newest revision. */
+  /** The revision of this deletion. If nothing was deleted, the store's current revision. */
   readonly revision: Revision;
-  /** How many keys were deleted. */
+  /** The number of deleted keys. */
   readonly deleted: number;
-  /** With `prevKv`: the key-values that were deleted, in the order of their keys. */
+  /** With `prevKv`: the deleted key-values, in key order. */
   readonly prevKvs: readonly StoredKeyValue[];
 }
 
 interface Stamped {
-  /** Which member answered, and at which revision. */
+  /** Which member responded, and at which revision. */
   readonly header: ResponseHeader;
 }
-/** The result of `client.get()`. */
+/** The response of `client.get()`. */
 export interface GetResult extends GetOpResult, Stamped {}
-/** The result of `client.put()`. */
+/** The response of `client.put()`. */
 export interface PutOutcome extends PutOpResult, Stamped {}
-/** The result of `client.delete()`. */
+/** The response of `client.delete()`. */
 export interface DeleteResult extends DeleteOpResult, Stamped {}
 
-/** The result of `client.level()`. */
+/** The response of `client.level()`. */
 export interface LevelAnswer extends Stamped {
-  /** Folders and keys together, in the order of their bytes. */
+  /** Folders and keys together, in byte order. */
   readonly entries: readonly LevelEntry[];
-  /** True if `limit` has left out some of the entries. */
+  /** True if `limit` cut off some of the entries. */
   readonly more: boolean;
 }
 
-/** Converts a key or value to bytes. Copies bytes, because the caller may change them later. */
+/** Converts a key or value to bytes. Bytes are copied, because the caller may modify them later. */
 export function bytesOf(value: string | Uint8Array, what: string): Uint8Array {
   if (typeof value !== "string" && !isBytes(value)) {
     const advice = what === "value" && typeof value === "object" ? ": JSON.stringify makes a string of it" : "";
@@ -296,7 +307,7 @@ export function selection(
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-/** Leaves out options that are undefined. */
+/** Omits options that are undefined. */
 export function rangeRequest(key: string | Uint8Array, options: GetOptions): RangeRequest {
   const request: Mutable<RangeRequest> = { kind: "range", ...selection(key, options) };
   const { limit, revision, sort, serializable, keysOnly, countOnly } = options;
@@ -308,7 +319,7 @@ export function rangeRequest(key: string | Uint8Array, options: GetOptions): Ran
   if (countOnly !== undefined) request.countOnly = countOnly;
   if (sort !== undefined) {
     const { by = "key", order = "ascend" } = sort;
-    // Keys come in ascending order anyway, and a limit is cheap only without sorting.
+    // Keys are in ascending order anyway, and a limit is cheap only without sorting.
     if (by !== "key" || order !== "ascend") {
       request.sortOrder = order;
       request.sortTarget = by;

@@ -11,28 +11,29 @@ import type { Request } from "../protocol/requests.ts";
 import type { LeaseDetails, Response, ResultOf } from "../protocol/responses.ts";
 import { CALL, CALL_OPTIONS, leaseShape, type RequestOptions } from "./kv.ts";
 
-/** The result of `client.lease.grant()`. */
+/** The response of `client.lease.grant()`. */
 export interface LeaseAnswer {
   readonly header: ResponseHeader;
   readonly id: LeaseId;
-  /** Time to live in seconds. The server may have raised it. */
+  /** The time to live in seconds. The server may have raised it above the requested TTL. */
   readonly ttl: number;
 }
 
-/** The result of one renewal. */
+/** The response to one keep-alive. */
 export interface KeepAliveAnswer extends LeaseAnswer {
   /**
-   * The lease lives at least until this time, in milliseconds of the client's monotonic clock: the time at which the
-   * renewal was sent, plus the TTL.
+   * The lease is guaranteed to live until this time, in milliseconds on the client's monotonic clock. It is the time
+   * when the keep-alive was sent, plus the TTL.
    */
   readonly deadline: number;
 }
 
 export interface KeepAliveOptions {
-  /** Stops the renewals. The lease then ends after its TTL. */
+  /** Stops the keep-alives. The lease then expires after its TTL. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * The TTL and the deadline of the newest grant or renewal, if you know them. They count until the first answer comes.
+   * The TTL and deadline of the latest grant or keep-alive, if you know them. They apply until the first response
+   * arrives.
    */
   readonly since?: Pick<KeepAliveAnswer, "ttl" | "deadline"> | undefined;
 }
@@ -50,37 +51,37 @@ const KEEP_ALIVE_OPTIONS: Shape<KeepAliveOptions> = object({
   since: object<NonNullable<KeepAliveOptions["since"]>>({ ttl: aboveZero, deadline: aboveZero }, "ttl", "deadline"),
 });
 
-/** The result of `client.lease.timeToLive()`. */
+/** The response of `client.lease.timeToLive()`. */
 export interface TimeToLiveAnswer extends LeaseAnswer {
-  /** The time left, in whole seconds. 0 or less if the lease is overdue, -1 if there is no such lease. */
+  /** The remaining TTL in whole seconds. 0 or less if the lease is overdue, and -1 if it does not exist. */
   readonly ttl: number;
-  /** The TTL that was granted, in seconds. 0 if there is no such lease. */
+  /** The granted TTL in seconds. 0 if the lease does not exist. */
   readonly grantedTtl: number;
-  /** With `keys`: the keys on the lease, ascending. */
+  /** With `keys`: the keys attached to the lease, in ascending order. */
   readonly keys: readonly Uint8Array[];
 }
 
-/** The result of `client.lease.list()`. */
+/** The response of `client.lease.list()`. */
 export interface LeaseListAnswer {
   readonly header: ResponseHeader;
-  /** The ids of all leases, ascending. */
+  /** The ids of all leases, in ascending order. */
   readonly leases: readonly LeaseId[];
 }
 
 export interface LeaseDetailsOptions {
-  /** Default `id`. With `end` the leases that end first come first. */
+  /** The sort order. Default `"id"`. With `"end"`, the leases that expire soonest come first. */
   readonly by?: "id" | "end" | undefined;
-  /** Only leases with a higher id than this one. */
+  /** Returns only leases with a higher id than this one. */
   readonly after?: LeaseId | undefined;
-  /** Default 1,000, which is also the most. */
+  /** The maximum number of leases to return. Default and maximum: 1,000. */
   readonly limit?: number | undefined;
 }
 
-/** The result of `client.lease.details()`. */
+/** The response of `client.lease.details()`. */
 export interface LeaseDetailsAnswer {
   readonly header: ResponseHeader;
   readonly leases: readonly LeaseDetails[];
-  /** True if there are more leases than this answer has. */
+  /** True if there are more leases than this response contains. */
   readonly more: boolean;
 }
 
@@ -99,7 +100,10 @@ export interface LeaseHost {
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>;
 }
 
-/** Grants, renews and revokes leases: `client.lease`. The keys on a lease live only as long as somebody renews it. */
+/**
+ * Grants, renews and revokes leases: `client.lease`. The keys attached to a lease exist only as long as the lease is
+ * kept alive.
+ */
 export class Leases {
   readonly #host: LeaseHost;
 
@@ -109,8 +113,8 @@ export class Leases {
   }
 
   /**
-   * Grants a new lease. It ends after `ttl` seconds unless it is renewed. The server raises a TTL that is too short, so
-   * use the `ttl` of the answer. The server also chooses the id, unless you give one.
+   * Grants a new lease, which expires after `ttl` seconds unless it is renewed. The server raises a TTL that is too
+   * short, so use the `ttl` of the response. The server also chooses the id, unless you pass one.
    *
    * Throws `LEASE_EXISTS`, `LEASE_TTL_TOO_LARGE`, and the errors of a write.
    *
@@ -125,7 +129,7 @@ export class Leases {
     return printable({ header, id: result.id, ttl: result.ttl });
   }
 
-  /** Ends a lease and deletes its keys, all in one revision. Throws `LEASE_NOT_FOUND`, and the errors of a write. */
+  /** Revokes a lease and deletes its keys, all in one revision. Throws `LEASE_NOT_FOUND`, and the errors of a write. */
   async revoke(id: LeaseId, options: RequestOptions = {}): Promise<{ readonly header: ResponseHeader }> {
     check(CALL_OPTIONS, options);
     check(leaseShape, id, "id");
@@ -133,7 +137,9 @@ export class Leases {
     return { header };
   }
 
-  /** Renews a lease once: it has its full TTL again. Throws `LEASE_NOT_FOUND` if it has ended. */
+  /**
+   * Renews a lease once, which restores its full TTL. Throws `LEASE_NOT_FOUND` if the lease has expired or was revoked.
+   */
   async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<KeepAliveAnswer> {
     check(CALL_OPTIONS, options);
     check(leaseShape, id, "id");
@@ -144,12 +150,12 @@ export class Leases {
   }
 
   /**
-   * Renews a lease from now on, three times within each TTL, also while connections or leaders change. You need not
-   * read the answers. If you read them slowly, you get the newest.
+   * Keeps a lease alive in the background, with three renewals per TTL, across reconnects and leader changes. You do
+   * not have to read the responses. If you read them slowly, you get the latest one.
    *
-   * The renewals stop when `signal` aborts or you leave the iteration. The iteration ends with `LEASE_NOT_FOUND` if the
-   * lease has ended. It ends with `TIMEOUT` if the deadline passed without an answer: the lease may have ended, so stop
-   * the work that relied on it.
+   * The renewals stop when `signal` aborts or you leave the loop. The iteration throws `LEASE_NOT_FOUND` if the lease
+   * has expired or was revoked. It throws `TIMEOUT` if the deadline passes without a response. The lease may then have
+   * expired, so stop the work that relies on it.
    *
    * @example
    * for await (const { ttl } of client.lease.keepAlive(id, { signal })) console.log(`${ttl} s more`);
@@ -161,8 +167,8 @@ export class Leases {
   }
 
   /**
-   * Says how many seconds a lease has left, and with `keys` which keys are on it. If there is no such lease, `ttl` is
-   * -1; that is no error. This is a linearizable read, so it needs a quorum.
+   * Returns the remaining TTL of a lease in seconds, and with `keys` its attached keys. If the lease does not exist,
+   * `ttl` is -1, and no error is thrown. This is a linearizable read, so it needs a quorum.
    */
   async timeToLive(
     id: LeaseId,
@@ -175,9 +181,10 @@ export class Leases {
   }
 
   /**
-   * Returns the time that each lease has left, and how many keys are on it. One call returns at most 1,000 leases. They
-   * are sorted by id, and for the next ones, pass the last id as `after`. With `by: "end"`, the leases that end first
-   * come first, and `after` does not work. A user sees its own leases, and those with a key that it may read.
+   * Lists leases with their remaining TTL and their number of attached keys. One call returns at most 1,000 leases,
+   * sorted by id. For the next page, pass the last id as `after`. With `by: "end"`, the leases that expire soonest come
+   * first, and `after` is not supported. A user sees its own leases, and those with a key that it has permission to
+   * read.
    *
    * @example
    * const { leases } = await client.lease.details({ by: "end", limit: 10 });
@@ -191,7 +198,8 @@ export class Leases {
   }
 
   /**
-   * Lists all leases that the answering member knows. A user sees its own leases, and those with a key that it may read.
+   * Lists all leases known to the responding member. A user sees its own leases, and those with a key that it has
+   * permission to read.
    */
   async list(options: RequestOptions = {}): Promise<LeaseListAnswer> {
     check(CALL_OPTIONS, options);
@@ -200,16 +208,18 @@ export class Leases {
   }
 }
 
-/** The time limit of the first attempt, while the TTL is still unknown. */
+/** The timeout of the first attempt, while the TTL is still unknown. */
 const FIRST_MS = 5_000;
-/** An attempt may take a third of the TTL within these limits, so that another member can still be asked. */
+/**
+ * An attempt times out after a third of the TTL, clamped to these limits, so that there is time to try another member.
+ */
 const ATTEMPT_MS_MIN = 500;
 const ATTEMPT_MS_MAX = 5_000;
 const RETRY_MS = 500;
 
 /**
- * A lease that is being renewed, as `client.lease.keepAlive()` returns it. Each renewal can be read with `for await`.
- * Leaving the loop, `close()` and `await using` stop the renewals.
+ * A running keep-alive of a lease, returned by `client.lease.keepAlive()`. Read its responses with `for await`. Leaving
+ * the loop, `close()` and `await using` stop the renewals.
  */
 export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncDisposable {
   readonly id: LeaseId;
@@ -223,7 +233,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
   #deadline: number | undefined;
   /** Fires at the deadline. */
   #overdue: Timer | undefined;
-  /** The newest answer, until `next()` returns it. */
+  /** The latest response, until `next()` returns it. */
   #newest: KeepAliveAnswer | undefined;
   readonly #takers: Deferred<IteratorResult<KeepAliveAnswer, undefined>>[] = [];
   #end: { readonly reason: unknown } | undefined;
@@ -239,7 +249,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
       const { signal: stop } = this.#stop;
       onceAborted(stop, () => resolve(reasonOf(stop)));
     });
-    // `ended` resolves at once, even if a renewal is still waiting for its answer.
+    // `ended` resolves immediately, even if a renewal is still in flight.
     this.ended = Promise.race([stopped, this.#run(since === undefined ? FIRST_MS : attemptMs(since.ttl))]).then(
       (reason) => {
         forget();
@@ -253,8 +263,8 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
   }
 
   /**
-   * The lease lives at least until this time, in milliseconds of the client's monotonic clock. `undefined` before the
-   * first answer.
+   * The lease is guaranteed to live until this time, in milliseconds on the client's monotonic clock. `undefined`
+   * before the first response.
    */
   get deadline(): number | undefined {
     return this.#deadline;
@@ -283,7 +293,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
     return this;
   }
 
-  /** Stops the renewals. The lease then ends after its TTL. Safe to call twice. */
+  /** Stops the renewals. The lease then expires after its TTL. Safe to call twice. */
   async close(): Promise<void> {
     await this.return();
   }
@@ -292,7 +302,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
     await this.return();
   }
 
-  /** The first `next()` after the end rejects with the error. Later ones return `done`. */
+  /** The first `next()` after the renewals stop rejects with the error. Later calls return `done`. */
   #tellEnd(taker: Deferred<IteratorResult<KeepAliveAnswer, undefined>>): void {
     const reason = this.#end?.reason;
     if (this.#reported || reason === undefined) {
@@ -316,7 +326,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
     this.#overdue = clock.after(deadline - clock.now(), () => this.#stop.abort(tooLate()));
   }
 
-  /** Renews the lease until the end, and resolves with the reason. Never rejects. */
+  /** The keep-alive loop. Resolves with the reason why it stopped. Never rejects. */
   async #run(firstMs: number): Promise<unknown> {
     const { clock, send, pause } = this.#host;
     const { signal } = this.#stop;
@@ -333,7 +343,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
         if (ttl <= 0) return notFound(this.id);
         const deadline = sentAt + ttl * 1000;
         const now = clock.now();
-        // The answer was handled only after the deadline, for example because this process was suspended.
+        // The response was handled after the deadline, for example because this process was paused.
         if (deadline <= now) return tooLate();
         this.#renewed(deadline);
         this.#deliver(printable({ header, id: this.id, ttl, deadline }));
@@ -350,13 +360,13 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
         if (!signal.aborted) return error;
       }
       if (signal.aborted) return reasonOf(signal);
-      // After a suspension, this code may run before the timer that fires at the deadline.
+      // After a process pause, this code may run before the deadline timer fires.
       if (this.#deadline !== undefined && this.#deadline <= clock.now()) return tooLate();
     }
   }
 }
 
-/** After these errors, a further attempt would get the same error. */
+/** The non-retryable statuses: a retry would get the same error. */
 const FINAL: ReadonlySet<Status> = new Set<Status>([
   "CANCELLED",
   "INVALID_ARGUMENT",

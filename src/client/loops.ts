@@ -1,15 +1,18 @@
-/** What an application's loop over the client needs: it must yield to the event loop, and it must be able to end. */
+/**
+ * Helpers for an application's loops over the client. These loops must yield to the event loop, and must be
+ * cancellable.
+ */
 import { onceAborted } from "../base/abort.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
 
 /**
- * Makes an iterator of the public API from a source of batches. A plain async generator has two faults: `return()`
- * queues behind a pending `next()`, and a loop over a batch never yields to the event loop.
+ * Creates a public iterator from a source of batches. A plain async generator has two problems: `return()` queues
+ * behind a pending `next()`, and a loop over a batch never yields to the event loop.
  *
- * The signal that `batches` gets aborts when `signal` aborts, and when the caller leaves the iteration. In the first
- * case the iteration rejects with `CANCELLED`. In the second case a pending `next()` resolves with `done`.
+ * The signal passed to `batches` aborts when `signal` aborts, or when the caller leaves the loop. In the first case,
+ * the iteration rejects with `CANCELLED`. In the second case, a pending `next()` resolves with `done`.
  */
 export function iterate<T>(
   clock: Clock,
@@ -50,7 +53,10 @@ export function iterate<T>(
   return generator;
 }
 
-/** For calls of a closed client. An application may retry in a loop, and that must not starve the rest of its shutdown. */
+/**
+ * Rejects a call on a closed client. An application may retry in a tight loop, which must not starve the rest of its
+ * shutdown.
+ */
 export async function rejectYielding(clock: Clock, error: unknown): Promise<never> {
   const slice = TimeSlice.of(clock);
   if (slice.isOver()) await slice.next();

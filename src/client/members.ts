@@ -6,14 +6,14 @@ import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Response } from "../protocol/responses.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 
-/** The members after the call. */
+/** The member list after the call. */
 export interface MembersAnswer {
   readonly header: ResponseHeader;
   /** All members. The name of a member that has never started is empty. */
   readonly members: readonly Member[];
 }
 
-/** The result of `client.members.add()`. */
+/** The response of `client.members.add()`. */
 export interface MemberAddAnswer extends MembersAnswer {
   /** The new member. Start it with `join` and the same peer address. */
   readonly member: Member;
@@ -36,7 +36,7 @@ type MembersRequest = Extract<
 >;
 type Send = (request: MembersRequest, options: RequestOptions) => Promise<Response<MembersResult>>;
 
-/** Lists and changes the members of the cluster: `client.members`. */
+/** Cluster membership: `client.members` lists, adds, removes, updates and promotes members. */
 export class Members {
   readonly #send: Send;
 
@@ -46,7 +46,8 @@ export class Members {
   }
 
   /**
-   * Lists the members. Linearizable by default. With `linearizable: false`, one member returns the list that it knows.
+   * Lists the members. Linearizable by default. With `linearizable: false`, the member returns its local list, which
+   * may be stale.
    */
   async list(options: RequestOptions & { readonly linearizable?: boolean | undefined } = {}): Promise<MembersAnswer> {
     check(LIST_OPTIONS, options);
@@ -54,9 +55,9 @@ export class Members {
   }
 
   /**
-   * Adds a member that does not run yet. `peerUrls` are the addresses at which the other members will reach it. Then
-   * start the new member: `Node.open({ join })` or `quorate server`. With `isLearner` it gets all data, but has no vote
-   * until `promote`.
+   * Adds a member that is not running yet. `peerUrls` are the addresses at which the other members will reach it. Then
+   * start the new member with `Node.open({ join })` or `quorate server`. With `isLearner`, it replicates all data, but
+   * does not vote until you `promote` it.
    *
    * Throws `MEMBER_BAD_URLS`, `PEER_URL_EXISTS`, `MEMBER_NOT_ENOUGH_STARTED`, `UNHEALTHY`, `TOO_MANY_LEARNERS`.
    *
@@ -71,12 +72,12 @@ export class Members {
     check(URLS, peerUrls, "peerUrls");
     const request = { kind: "memberAdd", peerUrls: [...peerUrls], isLearner: options.isLearner } as const;
     const { header, result } = await this.#send(request, options);
-    // Every answer to this request has the new member.
+    // Every response to this request includes the new member.
     return { header, member: printable(result.member!), members: result.members.map(printable) };
   }
 
   /**
-   * Removes a member. If it runs, it stops by itself. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_ENOUGH_STARTED`,
+   * Removes a member. If it is running, it shuts itself down. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_ENOUGH_STARTED`,
    * `UNHEALTHY`.
    */
   async remove(id: MemberId, options: RequestOptions = {}): Promise<MembersAnswer> {
@@ -86,7 +87,7 @@ export class Members {
   }
 
   /**
-   * Changes the addresses at which the others reach a member. Throws `MEMBER_NOT_FOUND`, `MEMBER_BAD_URLS`,
+   * Updates the peer URLs at which the other members reach a member. Throws `MEMBER_NOT_FOUND`, `MEMBER_BAD_URLS`,
    * `PEER_URL_EXISTS`.
    */
   async update(id: MemberId, peerUrls: readonly string[], options: RequestOptions = {}): Promise<MembersAnswer> {
@@ -96,7 +97,7 @@ export class Members {
     return this.#ask({ kind: "memberUpdate", id, peerUrls: [...peerUrls] }, options);
   }
 
-  /** Gives a learner its vote. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_LEARNER`, `MEMBER_LEARNER_NOT_READY`. */
+  /** Promotes a learner to a voter. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_LEARNER`, `MEMBER_LEARNER_NOT_READY`. */
   async promote(id: MemberId, options: RequestOptions = {}): Promise<MembersAnswer> {
     check(CALL_OPTIONS, options);
     check(memberShape, id, "id");

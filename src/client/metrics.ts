@@ -1,4 +1,4 @@
-/** The metrics of a client's calls, for the `/metrics` of its program. */
+/** Client-side Prometheus metrics, for the application's `/metrics` endpoint. */
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { metric, type Sample } from "../base/exposition.ts";
 import { Histogram } from "../base/histogram.ts";
@@ -13,16 +13,17 @@ export class ClientCallMetrics {
     16,
     "request",
   );
-  /** How many errors there were, by the kind of the request and the error's code. */
+  /** Error counts by request kind and error code. */
   readonly #errors = new Map<string, Map<ErrorCode, number>>();
 
-  /** True after the first answer. */
+  /** True after the first response. */
   hasAnswers = false;
 
   answered(request: Request, ms: number, result: Result): void {
     this.hasAnswers = true;
     this.#seconds.observe(ms / 1_000, request.kind);
-    // If the lease has ended, the answer is a TTL of 0, as in etcd. The caller gets `LEASE_NOT_FOUND`, so count that.
+    // If the lease is gone, the response has a TTL of 0, as in etcd. The caller gets `LEASE_NOT_FOUND`, so count that
+    // error.
     if (result.kind === "leaseKeepAlive" && result.ttl <= 0) this.#count(request.kind, "LEASE_NOT_FOUND");
   }
 

@@ -23,8 +23,8 @@ import type { Validator } from "./value-schema.ts";
 import type { GetAndWatchOptions, Watch, WatchOptions } from "./watch.ts";
 
 /**
- * The part of a client that locks, elections and the other recipes use: keys, leases and watches. You can pass a
- * `Client` or a `Namespace`.
+ * The part of a client that locks, elections and the other concurrency primitives use: keys, leases and watches. You
+ * can pass a `Client` or a `Namespace`.
  */
 export interface ClientView {
   get(key: string | Uint8Array, options?: GetOptions & RequestOptions): Promise<GetResult>;
@@ -45,7 +45,7 @@ export interface ClientView {
   watch(key: string | Uint8Array, options?: WatchOptions): Watch;
   getAndWatch(key: string | Uint8Array, options?: GetAndWatchOptions): Promise<GetResult & { readonly watch: Watch }>;
   readonly lease: Leases;
-  /** A view of the keys that begin with `prefix`. */
+  /** Returns a namespace: a view of the keys that start with `prefix`. */
   namespace(prefix: string | Uint8Array): ClientView;
   /** @internal Sends any request. */
   request<Q extends Request>(request: Q, options?: RequestOptions, priority?: Priority): Promise<Response<ResultOf<Q>>>;
@@ -66,14 +66,14 @@ export interface NamespaceHost {
 }
 
 /**
- * A view of the keys that begin with a prefix, made by `client.namespace()`. `get`, `put`, `delete`, `txn`, `watch` and
- * `getAndWatch` have the options, results and errors of the client's calls with the same names.
+ * A view of the keys that start with a prefix, created by `client.namespace()`. `get`, `put`, `delete`, `txn`, `watch`
+ * and `getAndWatch` have the same options, responses and errors as on the client.
  *
- * Leases belong to the whole cluster: other views see the same ids, and revoking a lease deletes all its keys, also
- * those outside this view. A namespace ends with its client and needs no closing.
+ * Leases are cluster-wide: other namespaces see the same ids, and revoking a lease deletes all its keys, including
+ * those outside this namespace. A namespace closes with its client, so you do not have to close it.
  */
 export class Namespace extends Keys implements ClientView {
-  /** Leases, as `client.lease`. `timeToLive` lists only keys of this view. */
+  /** Leases, like `client.lease`. `timeToLive` lists only the keys in this namespace. */
   readonly lease: Leases;
   /** @internal */
   readonly host: ClientHost;
@@ -89,7 +89,7 @@ export class Namespace extends Keys implements ClientView {
     this.lease = client.leases((request, options) => this.request(request, options));
   }
 
-  /** A view within this view: its keys begin with both prefixes. */
+  /** Returns a nested namespace, whose prefix is this prefix followed by `prefix`. */
   namespace(prefix: string | Uint8Array): Namespace {
     return new Namespace(this.#client, concatBytes([this.#prefix, bytesOf(prefix, "prefix")]));
   }

@@ -5,17 +5,17 @@
 import { deferred } from "../base/deferred.ts";
 import type { Clock } from "../platform/clock.ts";
 
-/** How long a function that runs under a lock gets to return after its signal has aborted. */
+/** The grace period for a function under a lock to return after its signal has aborted. */
 const GRACE_MS = 1_000;
 
 export interface OpenSession {
   abort(): void;
-  /** Never rejects, and has a timeout. `graceOver` resolves when running functions have had their time. */
+  /** Never rejects, and has a timeout. `graceOver` resolves at the end of the grace period for running functions. */
   revoke(graceOver: Promise<void>): Promise<void>;
 }
 
 export class OpenSessions {
-  /** No session may open any more. */
+  /** If true, no new session may open. */
   isClosing = false;
   readonly #clock: Clock;
   readonly #open = new Set<OpenSession>();
@@ -37,7 +37,7 @@ export class OpenSessions {
     this.isClosing = true;
     const open = [...this.#open];
     if (open.length === 0) return undefined;
-    // Listeners of the signals may call this again, so the promise exists first.
+    // Abort listeners may call this method reentrantly, so create the promise first.
     const revoked = deferred<void>();
     this.#revoking = revoked.promise;
     for (const session of open) session.abort();

@@ -1,6 +1,6 @@
 /**
- * Adds the prefix of a namespace to the keys of requests, and removes it from the keys of results (etcd-semantics 6.7).
- * protocol/request-table.ts says which fields hold keys.
+ * Key prefixing for namespaces. Adds the prefix to the keys of requests, and strips it from the keys of results
+ * (etcd-semantics 6.7). protocol/request-table.ts says which fields hold keys.
  */
 import { concatBytes } from "../base/bytes.ts";
 import type { Rekey } from "../protocol/fields.ts";
@@ -12,12 +12,12 @@ import type { Result } from "../protocol/responses.ts";
 import type { WireEvent } from "../protocol/watch.ts";
 import { bytesOf } from "./kv.ts";
 
-/** An empty key stays empty, so that the server refuses it. */
+/** An empty key stays empty, so that the server rejects it. */
 export function below(prefix: Uint8Array, key: Uint8Array): Uint8Array {
   return key.length === 0 ? key : concatBytes([prefix, key]);
 }
 
-/** A range that goes up to the last key of the store ends at the last key of the namespace, as in etcd's Go client. */
+/** An open-ended range stops at the last key of the namespace, as in etcd's Go client. */
 function endBelow(prefix: Uint8Array, rangeEnd: Uint8Array): Uint8Array {
   const isOpen = rangeEnd.length === 1 && rangeEnd[0] === 0;
   return isOpen ? prefixEnd(prefix) : below(prefix, rangeEnd);
@@ -33,7 +33,7 @@ function into(prefix: Uint8Array): Rekey {
 
 function outOf(prefix: Uint8Array): Rekey {
   return {
-    // The keys of a lease may be outside the namespace. Results leave these keys out.
+    // The keys of a lease may be outside the namespace. Results omit these keys.
     key: (key) => (key.length > prefix.length && beginsWith(key, prefix) ? key.slice(prefix.length) : undefined),
     prefix: (within) => within,
     rangeEnd: (end) => end,

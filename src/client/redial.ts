@@ -1,17 +1,17 @@
 /**
- * One address may lead to several members, for example the address of a proxy. If the client reaches a member that
- * cannot serve it, the client connects again until another member answers.
+ * Redialing. One address may route to several members, for example that of a proxy. If the client reaches a member that
+ * cannot serve it, the client reconnects until another member responds.
  */
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 
-/** If this many attempts in a row fail or lead to the same member, there is probably no other one. */
+/** If this many consecutive attempts fail or reach the same member, there is probably no other member. */
 export const SAME_MAX = 7;
 const PAUSE_MAX_MS = 5_000;
-/** After this long without an attempt, the next search begins without a pause. */
+/** The backoff resets after this long without an attempt. */
 const CALM_MS = 10_000;
 
-/** Connects to one address again and again. The pause between two attempts doubles each time, up to a limit. */
+/** Redials one address with capped exponential backoff. */
 export class Search {
   readonly #clock: Clock;
   readonly #dial: () => Promise<ClientChannel>;
@@ -27,8 +27,8 @@ export class Search {
   }
 
   /**
-   * Connects again until a different member answers than the one behind `known`, and returns the channel to the new
-   * member. Returns undefined after `tries` attempts, after `stop`, or if there is probably no other member.
+   * Redials until it reaches a different member than the one behind `known`, and returns the channel to that member.
+   * Returns undefined after `tries` attempts, after `stop`, or if there is probably no other member.
    */
   async another(known: ClientChannel, tries: number): Promise<ClientChannel | undefined> {
     if (this.#clock.now() - this.#dialedAt > CALM_MS) this.#dials = 0;

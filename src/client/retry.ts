@@ -1,12 +1,15 @@
 /**
- * Decides whether the client sends a request again after an error. A read may always be repeated, and so may a numbered
- * write (exactly-once.ts) with the same number. Any other write may be repeated only if it certainly was not applied.
+ * The retry policy and backoff. Reads are always safe to retry. So are writes with a sequence number (exactly-once.ts),
+ * because the cluster deduplicates them. Other writes are retried only after the outcome "rejected".
  */
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 
-/** Another attempt may succeed, even at the same member. `TOO_MANY_REQUESTS` is not here: the caller must slow down. */
+/**
+ * Transient errors: a retry may succeed, even on the same member. `TOO_MANY_REQUESTS` is not one of them, because the
+ * caller must slow down.
+ */
 const TEMPORARY: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "NO_LEADER",
   "LEADER_CHANGED",
@@ -14,7 +17,7 @@ const TEMPORARY: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "DEADLINE_EXCEEDED",
 ]);
 
-/** After these errors, another member may serve the request. */
+/** After these errors, failing over to another member may help. */
 const MEMBER_TROUBLE: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "UNAVAILABLE",
   "STOPPED",
@@ -26,7 +29,9 @@ const MEMBER_TROUBLE: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "STATE_CORRUPT",
 ]);
 
-/** The member cannot serve the request, but another one can. The call fails only after all members have refused. */
+/**
+ * This member cannot serve the request, but another one can. The call fails only after all members have rejected it.
+ */
 const NOT_HERE: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["NOT_LEADER", "NOT_SUPPORTED_FOR_LEARNER"]);
 
 export function isRefusedHere(error: unknown): boolean {
@@ -34,7 +39,8 @@ export function isRefusedHere(error: unknown): boolean {
 }
 
 /**
- * Whether the next call should go to another member. After `LEADER_CHANGED`, the same member is as good as any other.
+ * Whether the next call should fail over to another member. After `LEADER_CHANGED`, the same member is as good as any
+ * other.
  */
 export function isMemberTrouble(error: unknown): boolean {
   if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
@@ -42,8 +48,8 @@ export function isMemberTrouble(error: unknown): boolean {
 }
 
 /**
- * Whether the request may be sent again. `refusals` is how many members have refused it (`isRefusedHere`). `members` is
- * how many the client can ask, 0 if it uses the member in its own process.
+ * Whether the request may be retried. `refusals` is the number of members that have rejected it (`isRefusedHere`).
+ * `members` is the number of members that the client can try, or 0 if it uses the embedded member.
  */
 export function mayRetry(request: Request, error: unknown, refusals: number, members: number): boolean {
   if (!StoreError.is(error)) return false;
@@ -51,15 +57,15 @@ export function mayRetry(request: Request, error: unknown, refusals: number, mem
   return mayHelp(error, refusals, members);
 }
 
-/** Another attempt, here or at another member, may succeed. */
+/** Whether a retry may succeed, on this member or another. */
 function mayHelp(error: StoreError, refusals: number, members: number): boolean {
   if (NOT_HERE.has(error.code)) return refusals < members;
   return TEMPORARY.has(error.code) || (members > 0 && MEMBER_TROUBLE.has(error.code));
 }
 
 /**
- * Errors that a numbered write gets when it is applied. The cluster keeps the error, so every further attempt would get
- * the same one.
+ * Errors that arise when a write with a sequence number is applied. The cluster stores the error as the result, so
+ * every retry would get the same one.
  */
 const SETTLING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "COMPACTED",
@@ -71,14 +77,14 @@ const SETTLING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "TOO_MANY_KEYS",
 ]);
 
-/** The error is the final answer to a numbered write, whichever attempt got it. */
+/** Whether the error is the final result of a write with a sequence number, whichever attempt received it. */
 export function settles(error: StoreError): boolean {
   return error.outcome === "applied" || (error.outcome === "rejected" && SETTLING.has(error.code));
 }
 
 /**
- * What to do after a failed attempt of a numbered write: send it "again" with the same number, "anew" with a new one,
- * or "end" the call. A new number is safe only if the write certainly was not applied.
+ * The next step after a failed attempt of a write with a sequence number. "again": retry with the same number. "anew":
+ * retry with a new number, which is safe only if the write certainly was not applied. "end": fail the call.
  */
 export function nextStep(
   error: unknown,
@@ -92,8 +98,8 @@ export function nextStep(
 }
 
 /**
- * The error that the caller of a numbered write gets. Its outcome is "unknown" if any attempt ended that way, unless
- * the error is final.
+ * The error for the caller of a write with a sequence number. Its outcome is "unknown" if any attempt had that outcome,
+ * unless the error is final.
  */
 export function endOf(error: unknown, wasUnknown: boolean): unknown {
   if (!wasUnknown || !StoreError.is(error) || error.outcome === "unknown" || settles(error)) return error;
@@ -105,8 +111,9 @@ const FIRST_PAUSE_MS = 25;
 const LONGEST_PAUSE_MS = 500;
 
 /**
- * Milliseconds before the next attempt. The client pauses only after it has asked every member once. The pause doubles
- * with each such round. `chance`, a random number in [0, 1), keeps many clients from coming back at the same moment.
+ * Exponential backoff with jitter: the milliseconds before the next attempt. The client backs off only after it has
+ * tried every member once. The delay doubles with each such round. `chance`, a random number in [0, 1), keeps many
+ * clients from retrying at the same moment.
  */
 export function pauseMs(attempts: number, members: number, chance: number): number {
   const ring = Math.max(1, members);

@@ -1,21 +1,25 @@
-/** How a client reaches a member: over several endpoints (endpoints.ts) or within the process (in-process.ts). */
+/**
+ * Request routing: how a client reaches a member, over several endpoints (endpoints.ts) or in process (in-process.ts).
+ */
 import type { Channel } from "../protocol/channel.ts";
 
 export interface Route {
-  /** The number of endpoints. 0: the client uses the member in its own process. */
+  /** The number of endpoints. 0 if the client uses the embedded member. */
   readonly size: number;
   readonly current: Channel | undefined;
   /** Switches to the leader, or connects to it in the background. */
   turnToLeader(): void;
-  /** Connects to any member. Rejects if no endpoint answers. */
+  /** Connects to any member. Rejects if no endpoint responds. */
   connect(): Promise<Channel>;
-  /** Connects to the member at `endpoint`, for requests that no other member can answer. */
+  /** Connects to the member at `endpoint`, for requests that no other member can serve. */
   connectTo(endpoint: string): Promise<Channel>;
-  /** Call this if a member does not serve requests now. The next call then goes to another member, if there is one. */
+  /**
+   * Call this if a member cannot serve requests now. The next call then fails over to another member, if there is one.
+   */
   failed(channel: Channel): void;
   /**
-   * Connects to the endpoints again, because a proxy may lead to another member now. Resolves with true if another
-   * member has answered.
+   * Redials the endpoints, because a proxy may now route to another member. Resolves with true if another member has
+   * responded.
    */
   findAnother(): Promise<boolean>;
   close(): void;

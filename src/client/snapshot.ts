@@ -14,22 +14,22 @@ import { CALL } from "./kv.ts";
 export interface SnapshotOptions {
   /** The member to read from. Default: the one that the client is connected to. */
   readonly endpoint?: string | undefined;
-  /** Ends the snapshot with `CANCELLED`. */
+  /** Cancels the snapshot with `CANCELLED`. */
   readonly signal?: AbortSignal | undefined;
-  /** Milliseconds for each part of the snapshot, not for the whole. Default 30,000. */
+  /** The timeout for each chunk, not for the whole snapshot, in milliseconds. Default 30,000. */
   readonly timeoutMs?: number | undefined;
 }
 
 export const SNAPSHOT: Fields<SnapshotOptions> = { ...CALL, endpoint: text };
 export const SNAPSHOT_OPTIONS: Shape<SnapshotOptions> = object(SNAPSHOT);
 
-/** The origin of a snapshot. */
+/** The metadata of a snapshot. */
 export interface SnapshotInfo {
-  /** Which member answered. */
+  /** Which member responded. */
   readonly header: ResponseHeader;
-  /** The snapshot holds the store as it was at this revision. */
+  /** The snapshot contains the store as of this revision. */
   readonly revision: Revision;
-  /** An estimate of the snapshot's size in bytes: what the member's database takes on disk. */
+  /** The estimated size of the snapshot in bytes: the size of the member's database on disk. */
   readonly aboutBytes: number;
   /** The version of quorate that the member runs. */
   readonly version: string;
@@ -39,20 +39,21 @@ type SnapshotPart = Response<SnapshotPartResult>;
 
 /** The parts of a client that a snapshot uses. */
 export interface SnapshotHost {
-  /** Resolves with the channel to a member and the first part. */
+  /** Resolves with the channel to a member and the first chunk. */
   readonly open: () => Promise<readonly [Channel, SnapshotPart]>;
   readonly call: (channel: Channel, request: SnapshotRequest) => Promise<SnapshotPart>;
 }
 
 /**
- * The bytes of a snapshot file, in order. The stream fetches the next part while you use one, so at most two parts are
- * in memory. If you leave the loop, or read nothing for 30 seconds, the member ends the snapshot.
+ * The bytes of a snapshot file, as a stream of chunks. The stream prefetches the next chunk while you process one, so
+ * at most two chunks are in memory. If you leave the loop, or read nothing for 30 seconds, the member releases the
+ * snapshot.
  */
 export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncDisposable {
   readonly #host: SnapshotHost;
   readonly #opened = deferred<SnapshotInfo>();
   readonly #digest = sha256.create();
-  /** Ends a `next()` that waits. */
+  /** Aborts a pending `next()`. */
   readonly #left = new AbortController();
   #channel: Channel | undefined;
   #session: number | undefined;
@@ -66,19 +67,19 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     this.#host = host;
     this.#coming = this.#open();
     this.#coming.catch(() => {}); // `next` reports the error.
-    this.#opened.promise.catch(() => {}); // Not every program calls `opened`.
+    this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
   }
 
-  /** Resolves once a member has answered. Rejects if none did. */
+  /** Resolves once a member has responded. Rejects if none did. */
   opened(): Promise<SnapshotInfo> {
     return this.#opened.promise;
   }
 
   /**
-   * Reads the next part. Rejects with `TOO_MANY_REQUESTS` if others are taking snapshots of that member, with
-   * `CONNECTION_LOST` or `STOPPED` if the member is lost half-way, with `UNAVAILABLE` if it installs a snapshot of the
-   * leader meanwhile, and with `STATE_CORRUPT` if the member finds its own state damaged. After an error, the parts read
-   * so far are no valid snapshot.
+   * Reads the next chunk. Rejects with `TOO_MANY_REQUESTS` if other clients are taking snapshots of that member, with
+   * `CONNECTION_LOST` or `STOPPED` if the member is lost midway, with `UNAVAILABLE` if it installs a snapshot from the
+   * leader in the meantime, and with `STATE_CORRUPT` if it finds its own state corrupt. After an error, the chunks read
+   * so far are not a valid snapshot.
    */
   async next(): Promise<IteratorResult<Uint8Array, undefined>> {
     if (this.#reading) throw malformedRequest("a snapshot has one reader at a time");
@@ -116,7 +117,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     return this;
   }
 
-  /** Ends the snapshot at the member. Safe to call twice. */
+  /** Releases the snapshot on the member. Safe to call twice. */
   async close(): Promise<void> {
     this.#close();
   }
@@ -148,7 +149,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     this.#forget();
   }
 
-  /** Tells the member to drop the snapshot. */
+  /** Requests that the member release the snapshot. */
   #forget(): void {
     const session = this.#session;
     this.#session = undefined;

@@ -35,7 +35,7 @@ import {
 
 declare const answered: unique symbol;
 
-/** One operation of a transaction, made by `op`. `R` is the type of its result. */
+/** One operation of a transaction, created by `op`. `R` is the type of its result. */
 export interface Op<R = unknown> {
   /** @internal */
   readonly request: RequestOp;
@@ -48,21 +48,21 @@ export type ResultsOf<Ops extends readonly Op[]> = {
 };
 
 /**
- * The result of `op.txn` in a transaction. `succeeded` says whether all conditions held, and `results` are those of the
- * operations that ran, in their order.
+ * The result of `op.txn` in a transaction. `succeeded` says whether all conditions held. `results` has the results of
+ * the operations that ran, in order.
  */
 export type TxnOpResult<S extends readonly Op[], F extends readonly Op[]> =
   | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: true; readonly results: ResultsOf<S> }
   | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: false; readonly results: ResultsOf<F> };
 
-/** The result of `commit()`. */
+/** The response of `commit()`. */
 export type TxnOutcome<S extends readonly Op[], F extends readonly Op[]> = TxnOpResult<S, F> & {
   readonly header: ResponseHeader;
 };
 
 /**
- * The operations of a transaction, for `then` and `else`. They have the options and results of the client's calls with
- * the same names.
+ * The operations of a transaction, for `then` and `else`. They have the same options and results as the client's
+ * methods of the same names.
  */
 export const op = {
   get(key: string | Uint8Array, options: GetOptions = {}): Op<GetOpResult> {
@@ -77,7 +77,7 @@ export const op = {
     check(DELETE_OP_OPTIONS, options);
     return { request: deleteRequest(key, options) };
   },
-  /** A transaction within a transaction. Its conditions see the store as it was before the outer transaction. */
+  /** A nested transaction. Its conditions see the store as it was before the outer transaction. */
   txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     compares: readonly Compare[],
     success?: S,
@@ -98,9 +98,9 @@ function left(key: string | Uint8Array, operator: CompareOperator, range: RangeS
 }
 
 /**
- * The conditions of a transaction, for `if`. Each compares a field of a stored key with the value that you give. If the
+ * The conditions of a transaction, for `if`. Each compares a field of a stored key with the value that you pass. If the
  * key does not exist, its version, revisions and lease count as 0, and a condition on its value is false, even with
- * `!=`. With a `range`, the condition must hold for every key in it.
+ * `!=`. With a `range`, the condition must hold for every key in the range.
  */
 export const compare = {
   value(
@@ -149,9 +149,8 @@ interface TxnParts<S extends readonly Op[], F extends readonly Op[]> {
 }
 
 /**
- * A transaction that is being put together. Each step returns a new one, and nothing is sent before `commit()`. A `Txn`
- * has a method `then`, so do not `await` the transaction itself, and do not return it from an async function: await
- * `commit()`.
+ * A transaction builder. Each step returns a new builder, and nothing is sent before `commit()`. A `Txn` has a `then`
+ * method, so do not `await` the builder itself, and do not return it from an async function. Await `commit()` instead.
  */
 export class Txn<
   S extends readonly Op[] = readonly [],
@@ -195,9 +194,8 @@ export class Txn<
   }
 
   /**
-   * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS`, `TOO_MANY_KEYS` and
-   * `DUPLICATE_KEY`. After an error
-   * nothing has changed, unless its `outcome` says otherwise.
+   * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS`, `TOO_MANY_KEYS` and `DUPLICATE_KEY`.
+   * After an error, nothing has changed, unless its `outcome` says otherwise.
    */
   async commit(): Promise<TxnOutcome<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
     const { compares = [], success = [], failure = [] } = this.#parts;

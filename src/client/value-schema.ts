@@ -1,11 +1,11 @@
-/** Checks a stored value with a schema or a function, and so gives it a type. */
+/** Value validation: validates a stored value with a schema or a function, which gives it a type. */
 import { decodeUtf8 } from "../base/bytes.ts";
 import { malformedRequest, messageOf, StoreError } from "../base/errors.ts";
 import type { StoredKeyValue } from "./kv.ts";
 
 /**
- * The one interface that validation libraries (zod, valibot, arktype, ...) share: https://standardschema.dev. These are
- * only its types. A program that uses a schema brings the library itself.
+ * The common interface of validation libraries (zod, valibot, arktype, ...): https://standardschema.dev. These are only
+ * its types. An application that uses a schema installs the library itself.
  */
 export interface StandardSchemaV1<Input = unknown, Output = Input> {
   readonly "~standard": {
@@ -26,19 +26,16 @@ export interface StandardIssue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-/**
- * A schema of zod, valibot, arktype or another library that follows Standard Schema, or a function that returns the
- * value or throws.
- */
+/** A Standard Schema (zod, valibot, arktype and others), or a function that returns the value or throws. */
 export type Validator<T> = StandardSchemaV1<unknown, T> | ((value: unknown) => T | Promise<T>);
 
-/** A value that fits, or the error (`INVALID_VALUE`) with the faults that a schema found. */
+/** A valid value, or the error (`INVALID_VALUE`) with the issues that the schema found. */
 export type Validated<T> =
   | { readonly value: T }
   | { readonly error: StoreError; readonly issues: readonly StandardIssue[] };
 
 /**
- * Returns a function that reads key-values. `parse` turns a key-value into the value that the validator checks. Throws
+ * Returns a function that parses and validates key-values. `parse` turns a key-value into the validator's input. Throws
  * `INVALID_REQUEST` if the validator is neither a schema nor a function.
  */
 export function reader<T>(
@@ -57,7 +54,7 @@ export function reader<T>(
 }
 
 function resultOf<T>(validator: Validator<T>): (value: unknown) => Promise<StandardResult<T>> | StandardResult<T> {
-  // The schemas of some libraries are functions too, so look for a schema first.
+  // In some libraries a schema is also a function, so check for a schema first.
   if (isSchema(validator)) return (value) => validator["~standard"].validate(value);
   if (typeof validator !== "function") {
     throw malformedRequest("a validator is a schema that follows Standard Schema, or a function");

@@ -1,4 +1,4 @@
-/** A watch of the client. Each watch has its own stream, so a slow reader does not block other watches. */
+/** The client side of a watch. Each watch has its own stream, so a slow reader does not block other watches. */
 import { onceAborted } from "../base/abort.ts";
 import { compareBytes } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -20,29 +20,32 @@ import { isMemberTrouble, isRefusedHere, pauseMs } from "./retry.ts";
 /** Options of `client.watch()`. */
 export interface WatchOptions extends RangeSelection {
   /**
-   * The first revision to report. It may be in the past or in the future. Default: the next one after the watch has
-   * opened.
+   * The first revision to report. It may be in the past or in the future. Default: the first revision after the watch
+   * is established.
    */
   readonly startRevision?: number | undefined;
-  /** Adds to each event the key-value as it was before. */
+  /** Includes the previous key-value in each event. */
   readonly prevKv?: boolean | undefined;
-  /** Leaves out puts. */
+  /** Filters out puts. */
   readonly noPut?: boolean | undefined;
-  /** Leaves out deletions. */
+  /** Filters out deletions. */
   readonly noDelete?: boolean | undefined;
   /**
-   * Leaves out changes of keys that the user may not read. Without it, the watch ends with `PERMISSION_DENIED` if its
-   * range has such keys. A real etcd does not know this option.
+   * Filters out events for keys that the user has no permission to read. Without it, the watch fails with
+   * `PERMISSION_DENIED` if its range includes such keys. etcd does not support this option.
    */
   readonly onlyReadable?: boolean | undefined;
-  /** Also reports progress: now and then a batch without events. Everything up to its revision was delivered. */
+  /**
+   * Enables periodic progress notifications: responses without events. Everything up to their revision has been
+   * delivered.
+   */
   readonly progressNotify?: boolean | undefined;
   /**
-   * Default true: if the member has had no leader for some time, the watch moves to another member. In etcd's clients
-   * the default is false.
+   * Default true: if the member has had no leader for some time, the watch fails over to another member. In etcd's
+   * clients, the default is false.
    */
   readonly requireLeader?: boolean | undefined;
-  /** Ends the watch. Its reader gets `CANCELLED`. */
+  /** Cancels the watch. Its reader gets `CANCELLED`. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -65,32 +68,33 @@ export type GetAndWatchOptions = Omit<WatchOptions, "startRevision" | "onlyReada
 const { startRevision: _, onlyReadable: __, ...UNSTARTED } = WATCH_FIELDS;
 export const GET_AND_WATCH_OPTIONS: Shape<GetAndWatchOptions> = object({ ...UNSTARTED, timeoutMs: CALL.timeoutMs });
 
-/** One change of one key. */
+/** One change to one key. */
 export interface WatchEvent {
   readonly type: "put" | "delete";
   /**
-   * The key-value after the change. For a deletion it holds only the key, and in `modRevision` the revision that
-   * deleted it.
+   * The key-value after the change. For a deletion, it has only the key, and the revision of the deletion in
+   * `modRevision`.
    */
   readonly kv: StoredKeyValue;
   /**
-   * With `prevKv`: the key-value before the change. Absent if the key did not exist, or if its earlier value is
+   * With `prevKv`: the key-value before the change. Absent if the key did not exist, or if its previous value is
    * compacted.
    */
   readonly prevKv?: StoredKeyValue;
-  /** Set on a deletion that happened because the key's lease expired. */
+  /** Set if the key was deleted because its lease expired. */
   readonly expired?: true;
 }
 
-/** All changes of one or more revisions. A revision is never split between two batches. */
+/** All events of one or more revisions. A revision is never split across two responses. */
 export interface WatchBatch {
   /**
-   * Names the member that sent the batch. `header.revision` is the newest of that member, and may be above `revision`.
+   * Identifies the member that sent the response. `header.revision` is that member's current revision, and may be above
+   * `revision`.
    */
   readonly header: ResponseHeader;
-  /** Everything up to this revision was delivered. To go on after this batch, watch from `revision + 1`. */
+  /** Everything up to this revision has been delivered. To resume after this response, watch from `revision + 1`. */
   readonly revision: Revision;
-  /** The changes, in the order in which they happened. Empty in a report of progress. */
+  /** The events, in the order in which they happened. Empty in a progress notification. */
   readonly events: readonly WatchEvent[];
 }
 
@@ -98,19 +102,19 @@ export interface WatchBatch {
 export interface WatchHost {
   readonly clock: Clock;
   readonly random: Random;
-  /** 0 if the client uses the member in its own process. */
+  /** The number of endpoints. 0 if the client uses the embedded member. */
   readonly members: () => number;
   readonly channel: () => Promise<Channel>;
   readonly failed: (channel: Channel) => void;
   readonly findAnother: () => Promise<boolean>;
   readonly ended: () => void;
-  /** The prefix of a namespace: added to the keys of the request, and removed from the keys of events. */
+  /** The namespace prefix: added to the keys of the request, and stripped from the keys of events. */
   readonly prefix?: Uint8Array | undefined;
 }
 
 /**
- * A member does not answer a request for progress while the watch has not caught up. So the watch asks again, with
- * pauses that double.
+ * A member ignores a progress request until the watch has caught up. So the watch retries the request with exponential
+ * backoff.
  */
 const ASK_AGAIN_MS = 1_000;
 const ASK_AGAIN_MAX_MS = 30_000;
@@ -121,41 +125,41 @@ interface Queued {
 }
 
 /**
- * A watch, made by `client.watch()`. Read it with one `for await` loop. If you call `next()` yourself, wait for its
- * answer before you call it again. Leaving the loop, `close()` and `await using` end the watch.
+ * A watch, created by `client.watch()`. Read it with one `for await` loop. If you call `next()` yourself, await its
+ * result before you call it again. Leaving the loop, `close()` and `await using` cancel the watch.
  */
 export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable {
   readonly #host: WatchHost;
   readonly #request: WatchCreate;
   readonly #requireLeader: boolean;
-  /** Removes the listener for the signal. */
+  /** Removes the abort listener. */
   readonly #forget: () => void;
   readonly #opened: Deferred<ResponseHeader> = deferred();
   #queue: Queued[] = [];
   #reading: Deferred<IteratorResult<WatchBatch, undefined>> | undefined;
   readonly #slice: TimeSlice;
-  /** A `next()` waits for the next time slice. */
+  /** True while a `next()` waits for the next time slice. */
   #isYielding = false;
   #stream: WatchStream | undefined;
-  /** The first revision that was not received yet. 0 until a member has said where the watch begins. */
+  /** The first revision that has not been received yet. 0 until a member has reported where the watch starts. */
   #next: number;
-  /** The parts of an unfinished message. */
+  /** The events received so far of a fragmented response. */
   #parts: WireEvent[] = [];
   /** Failed attempts since a member last accepted the watch. */
   #attempts = 0;
-  /** Members that have refused the watch since it was last accepted. */
+  /** The members that have rejected the watch since it was last accepted. */
   readonly #refusedBy = new Set<Channel>();
   #mustReopen = false;
   readonly #start: number;
-  /** How often a member has accepted the watch. */
+  /** How many times a member has accepted the watch. */
   #taken = 0;
   /**
-   * The next revision is compacted. The watch reopens with `resumed`, and continues if none of its keys has changed
-   * since.
+   * Set if the next revision is compacted. The watch reopens with `resumed`, and continues if none of its keys has
+   * changed since.
    */
   #isCompacted = false;
   #pause: Timer | undefined;
-  /** Requests for progress without an answer. */
+  /** The number of pending progress requests. */
   #requested = 0;
   #askAgain: Timer | undefined;
   readonly #wantsProgress: boolean;
@@ -166,7 +170,8 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#host = host;
     this.#slice = TimeSlice.of(host.clock);
     const request = watchRequest(key, options);
-    // An empty key means the lowest key, but `prefixed` leaves an empty key as it is. So write the lowest key out.
+    // An empty key means the lowest key, but `prefixed` leaves an empty key unchanged. So use the lowest key
+    // explicitly.
     const lowest = request.key.length === 0 ? { ...request, key: ZERO } : request;
     this.#request = host.prefix === undefined ? request : prefixed(host.prefix, lowest);
     this.#wantsProgress = options.progressNotify === true;
@@ -178,19 +183,19 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#forget = onceAborted(signal, () =>
       this.#finish(new StoreError("CANCELLED", { cause: signal?.reason }), true),
     );
-    this.#opened.promise.catch(() => {}); // Not every program calls `opened`.
+    this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
     this.#open();
   }
 
   /**
    * Resolves once a member has accepted the watch. Without a `startRevision`, the watch reports every change after the
-   * revision in this header. Rejects if the watch ended before that.
+   * revision in this header. Rejects if the watch is closed or fails first.
    */
   opened(): Promise<ResponseHeader> {
     return this.#opened.promise;
   }
 
-  /** Asks for a report of progress: a batch without events. It comes once the watch has caught up. */
+  /** Requests a progress notification: a response without events. It arrives once the watch has caught up. */
   requestProgress(): void {
     if (this.#end !== undefined) return;
     this.#requested += 1;
@@ -200,15 +205,15 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
 
   #askLater(ms: number): void {
     this.#askAgain = this.#host.clock.after(ms, () => {
-      // While there are batches to read, the reader does not wait for progress.
+      // While responses are queued, the reader is not waiting for progress.
       if (this.#queue.length === 0) this.#stream?.request({ kind: "progress" });
       this.#askLater(Math.min(2 * ms, ASK_AGAIN_MAX_MS));
     });
   }
 
   /**
-   * A message without events is a report of progress. Returns whether the reader has asked for it. If not, the watch
-   * only remembers the revision.
+   * A response without events is a progress notification. Returns whether the reader requested it. If not, the watch
+   * only records the revision.
    */
   #isAwaitedProgress({ watchId }: WatchResponse): boolean {
     if (watchId !== -1) return this.#wantsProgress;
@@ -219,9 +224,9 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   }
 
   /**
-   * Waits for the next batch. Rejects with `COMPACTED` if the changes that come next are compacted: read the keys again
-   * and watch from there (`details.compactRevision` says how far the compaction went). Rejects with `CANCELLED` if the
-   * signal or the client ended the watch.
+   * Waits for the next response. Rejects with `COMPACTED` if the next events are compacted. In that case, read the keys
+   * again and watch from that revision (`details.compactRevision` is the compaction revision). Rejects with `CANCELLED`
+   * if the signal aborted or the client was closed.
    */
   next(): Promise<IteratorResult<WatchBatch, undefined>> {
     if (this.#reading !== undefined || this.#isYielding) {
@@ -247,7 +252,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     return this.#reading.promise.catch(throwForCaller);
   }
 
-  /** Called when a `for await` loop is left. */
+  /** Called when a `for await` loop exits. */
   async return(): Promise<IteratorResult<WatchBatch, undefined>> {
     this.#finish(undefined, true);
     return { done: true, value: undefined };
@@ -257,7 +262,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     return this;
   }
 
-  /** Ends the watch. A `next()` that waits resolves with `done`. Safe to call twice. */
+  /** Cancels the watch. A pending `next()` resolves with `done`. Safe to call twice. */
   async close(): Promise<void> {
     this.#finish(undefined, true);
   }
@@ -266,7 +271,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#finish(undefined, true);
   }
 
-  /** @internal The client is closed. */
+  /** @internal Called when the client closes. */
   cancel(): void {
     this.#finish(new StoreError("CANCELLED", { message: CLOSED }), true);
   }
@@ -283,7 +288,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       (error) => {
         if (this.#end !== undefined) return;
         this.#attempts += 1;
-        // `channel()` has already tried every member. So pause before the next attempt, as if there were only one.
+        // `channel()` has already tried every member. So back off before the next attempt, as if there were only one.
         if (mayReconnect(error)) this.#openLater(1);
         else this.#finish(asStoreError(error), false);
       },
@@ -331,8 +336,8 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#isCompacted = false;
     if (response.fragment) {
       for (const event of response.events) this.#parts.push(event);
-      // The reader gets only whole revisions, so this part waits here. Count it as consumed, or the member may never
-      // send the next part.
+      // The reader gets only complete revisions, so this fragment is buffered. Count it as consumed, or flow control
+      // may stop the member from sending the next fragment.
       stream.consumed(bytes);
       return;
     }
@@ -357,8 +362,8 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   }
 
   #canceled(error: StoreError): void {
-    // If the start revision that the caller gave is compacted, the watch ends, as in etcd. If a later one is compacted,
-    // try to continue.
+    // If the caller's start revision is compacted, the watch fails, as in etcd. If a later revision is compacted, try
+    // to resume.
     const isResumed = this.#taken > 1 || this.#next !== this.#start;
     if (error.code !== "COMPACTED" || !isResumed || this.#isCompacted) {
       this.#finish(error, false);
@@ -377,7 +382,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
 
   #streamEnded(channel: Channel, error: StoreError): void {
     this.#stream = undefined;
-    // The next stream sends an unfinished message again from its beginning.
+    // The next stream resends a fragmented response from its start.
     this.#parts = [];
     const members = this.#host.members();
     this.#attempts += 1;
@@ -391,7 +396,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       this.#finish(error, false);
       return;
     }
-    // All members refused, but another one behind the same address may serve.
+    // All members rejected the watch, but another member behind the same address may serve it.
     this.#refusedBy.clear();
     this.#host.findAnother().then(
       (found) => {
@@ -409,7 +414,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   }
 
   /**
-   * Opens the watch again once the reader has taken all received batches. So the batches in memory never exceed the
+   * Reopens the watch once the reader has drained the queue. So the buffered responses never exceed the flow control
    * window of one stream.
    */
   #openOnceRead(): void {
@@ -422,7 +427,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#open();
   }
 
-  /** `dropped`: the reader does not get the batches that were already received. */
+  /** With `dropped`, the queued responses are discarded instead of delivered. */
   #finish(error: StoreError | undefined, dropped: boolean): void {
     if (dropped) this.#queue = [];
     if (this.#end !== undefined) return;
@@ -450,7 +455,8 @@ function watchRequest(key: string | Uint8Array, options: WatchOptions): WatchCre
   if (rangeEnd !== undefined && rangeEnd.length > 0 && !isOpenEnded && compareBytes(range.key, rangeEnd) >= 0) {
     throw malformedRequest("mvcc: watcher range is empty");
   }
-  // Always ask for progress: even if its keys do not change, a watch must know from which revision to continue.
+  // Always request progress notifications: even if its keys do not change, a watch must know the revision to resume
+  // from.
   return { ...range, prevKv, noPut, noDelete, onlyReadable, progressNotify: true, fragment: true };
 }
 
@@ -463,7 +469,7 @@ function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
   };
 }
 
-/** The reason that a member gives if it does not permit the watch, as in etcd. */
+/** The cancel reason that a member sends if the watch is not authorized, in etcd's format. */
 const WITHOUT_RIGHT = /^rpc error: code = (\w+) desc = (.*)$/s;
 
 function canceledError({ compactRevision, cancelReason, created }: WatchResponse): StoreError {
@@ -475,10 +481,10 @@ function canceledError({ compactRevision, cancelReason, created }: WatchResponse
   return new StoreError("CANCELLED", cancelReason === "" ? {} : { message: cancelReason });
 }
 
-/** Whether the watch may continue on another member, or later. */
+/** Whether the watch may resume on another member, or later. */
 function mayResume(error: StoreError, refusals: number, members: number): boolean {
   if (error.code === "NO_LEADER") return true;
-  // The client uses only the member in its own process, and that member has stopped or cannot serve the watch.
+  // The client uses only the embedded member, which has stopped or cannot serve the watch.
   if (members === 0) return false;
   if (isRefusedHere(error)) return refusals < members;
   return error.code === "LEADER_CHANGED" || isMemberTrouble(error);

@@ -1,4 +1,4 @@
-/** When a call of a recipe ends, and which errors it survives. */
+/** The call context of the concurrency primitives: what cancels a call, and which errors it retries. */
 import { StoreError } from "../base/errors.ts";
 import { leading, type Shape } from "../base/validate.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -8,7 +8,7 @@ import { Wait, type WaitOptions } from "../lock-queue/retry.ts";
 
 export type { WaitOptions };
 
-/** The client that a recipe works with. */
+/** Validates the client that is passed to a concurrency primitive. */
 export const clientShape: Shape<ClientView> = leading("a client", "get", "txn", "watch");
 
 const LONGEST_PAUSE_MS = 1_000;
@@ -16,7 +16,7 @@ const LONGEST_PAUSE_MS = 1_000;
 export class Bounds extends Wait {
   readonly #client: ClientView;
 
-  /** If `session` aborts, the call ends with `SESSION_LOST`. If the client closes, it ends with `CANCELLED`. */
+  /** If `session` aborts, the call fails with `SESSION_LOST`. If the client closes, it fails with `CANCELLED`. */
   constructor(client: ClientView, options: WaitOptions, session?: AbortSignal) {
     const { clock, random, closed } = client.host;
     const pauseMs = (attempts: number): number =>
@@ -31,7 +31,7 @@ export class Bounds extends Wait {
   }
 }
 
-/** Whether the same step may succeed later, here or at another member. */
+/** Whether a retry of the same step may succeed, on this member or another. */
 export function isTemporary(error: unknown, client: ClientView): boolean {
   if (!StoreError.is(error)) return false;
   switch (error.code) {
@@ -40,12 +40,12 @@ export function isTemporary(error: unknown, client: ClientView): boolean {
     case "TIMEOUT":
     case "DEADLINE_EXCEEDED":
     case "TOO_MANY_REQUESTS":
-    // The outcome of the earlier attempt is lost, but the step can be repeated.
+    // The outcome of the earlier attempt is lost, but the step is idempotent.
     case "CLIENT_EXPIRED":
     case "RESULT_NOT_KEPT":
       return true;
     default:
-      // A client in the member's own process has no other member. If that member is gone, it does not come back.
+      // An in-process client has no other member to fail over to, and a stopped embedded member does not come back.
       return !client.host.isInProcess && isMemberTrouble(error);
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Typed values that follow one key, or all keys with a prefix. A reader always gets the newest value, but may miss
- * older ones.
+ * Dynamic configuration: typed values that track one key, or all keys with a prefix. A reader always gets the latest
+ * value, but may miss earlier ones.
  */
 import { decodeUtf8 } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -13,29 +13,28 @@ import { reader, type StandardIssue, type Validated, type Validator } from "../c
 import { TimeSlice } from "../platform/time-slice.ts";
 import { Bounds, clientShape, isTemporary } from "./call-context.ts";
 
-/** One change. With a prefix, `key` is the rest of the key after the prefix. */
+/** One change. With a prefix, `key` is the part of the key after the prefix. */
 export type ConfigUpdate<T> =
   | { readonly kind: "value"; readonly key: string; readonly revision: Revision; readonly value: T }
-  /** The new value is invalid. `current` stays as it was. */
+  /** The new value is invalid. `current` is unchanged. */
   | {
       readonly kind: "invalid";
       readonly key: string;
       readonly revision: Revision;
-      /** `INVALID_VALUE`; its `cause` is what the parser or the function threw. */
+      /** An `INVALID_VALUE` error. Its `cause` is the error that the parser or the validator function threw. */
       readonly error: StoreError;
-      /** The faults that a schema found. */
+      /** The issues that the schema found. */
       readonly issues: readonly StandardIssue[];
     }
-  /** The key does not exist. `current` does not have it. */
+  /** The key does not exist, and is absent from `current`. */
   | { readonly kind: "absent"; readonly key: string; readonly revision: Revision };
 
-/** `signal` and `timeoutMs` apply to the first read, not to the watch after it. */
+/** `signal` and `timeoutMs` apply to the initial read, not to the watch after it. */
 export interface ConfigWatcherOptions<Prefix extends boolean = boolean> extends RequestOptions {
-  /** Follows all keys that begin with `key`, not only `key` itself. */
+  /** Watches all keys that start with `key`, not only `key` itself. */
   readonly prefix?: Prefix | undefined;
   /**
-   * Turns the stored key-value into the value that the validator checks. If it throws, the value is invalid. Default:
-   * JSON.
+   * Converts the stored key-value to the validator's input. If it throws, the value is invalid. Default: parses JSON.
    */
   readonly parse?: ((kv: StoredKeyValue) => unknown) | undefined;
 }
@@ -45,13 +44,13 @@ const OPTIONS: Shape<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, par
 const HISTORY_MAX = 100;
 
 /**
- * Follows one key, or with `prefix: true` all keys that begin with it. `current` is the newest valid value. With a
- * prefix, `current` is a map with the newest valid value of each key. `updates()` reports the changes, also to invalid
- * values.
+ * Watches configuration in one key, or with `prefix: true` in all keys that start with it. `current` is the latest
+ * valid value. With a prefix, `current` is a map with the latest valid value of each key. `updates()` reports the
+ * changes, including invalid values.
  *
- * An invalid value does not replace `current`. If a value is already invalid when the watcher opens, the watcher looks
- * for the last valid one in the history. The watcher continues after lost connections, new leaders and compactions,
- * until you close it. While its user may not read the key, `updates()` throws.
+ * An invalid value does not replace `current`. If a value is already invalid when the watcher opens, the watcher
+ * searches the history for the last valid one. The watcher survives lost connections, leader changes and compactions,
+ * until you close it. While its user has no permission to read the key, `updates()` throws.
  *
  * @example
  * await using config = await ConfigWatcher.open(client, "config/limits", v.object({ max: v.number() }));
@@ -64,19 +63,19 @@ const HISTORY_MAX = 100;
  * }
  */
 export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDisposable {
-  /** The key, or the prefix, that it follows. */
+  /** The watched key or prefix. */
   readonly key: Uint8Array;
   readonly #client: ClientView;
   readonly #read: (kv: StoredKeyValue) => Promise<Validated<T>>;
   readonly #slice: TimeSlice;
   readonly #stop = new AbortController();
   readonly #readers = new Set<UpdateIterator<T>>();
-  /** The one key that it follows; `undefined` with a prefix. */
+  /** The single watched key; `undefined` with a prefix. */
   readonly #only: string | undefined;
   readonly #values = new Map<string, T>();
   /**
-   * By key: the updates that a new reader gets first. These are the newest value or absence, if there is one, and then
-   * a newer invalid value, if there is one.
+   * For each key, the updates that a new reader gets first: the latest value or absence, if any, followed by a newer
+   * invalid value, if any.
    */
   readonly #states = new Map<string, readonly ConfigUpdate<T>[]>();
   #end: { readonly error: unknown } | undefined;
@@ -95,8 +94,8 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /**
-   * Reads the key and begins to follow it. A valid value is `current` at once. An invalid value throws nothing:
-   * `updates()` reports it.
+   * Reads the key and starts watching it. A valid value is available in `current` immediately. An invalid value does
+   * not throw: `updates()` reports it.
    *
    * Throws `EMPTY_KEY`, and `INVALID_REQUEST` if `validator` is neither a schema nor a function. Also throws the errors
    * of a read.
@@ -118,8 +117,8 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /**
-   * The newest valid value. `undefined` if there never was one, or if the key has been deleted. With a prefix: a map of
-   * the values, by the rest of their keys. The map follows the changes. All changes of one transaction appear in it
+   * The latest valid value. `undefined` if there never was one, or if the key has been deleted. With a prefix: a live
+   * map of the values, keyed by the part of the key after the prefix. All changes of one transaction appear in the map
    * together.
    */
   get current(): Prefix extends true ? ReadonlyMap<string, T> : T | undefined {
@@ -136,9 +135,9 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /**
-   * Reports the present values, then each change. Each call starts an iteration of its own. A slow reader misses older
-   * updates, but always gets the newest one and the newest valid value. The iteration ends when you leave the loop or
-   * close the watcher. If the client closes, the iteration rejects with `CANCELLED`.
+   * Yields the current values, then each change. Each call starts an independent iteration. A slow reader skips older
+   * updates, but always gets the latest update and the latest valid value. The iteration stops when you leave the loop
+   * or close the watcher. If the client closes, the iteration rejects with `CANCELLED`.
    */
   updates(): AsyncIterableIterator<ConfigUpdate<T>> {
     const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
@@ -148,7 +147,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     return reader;
   }
 
-  /** Stops following. `current` stays as it is. Safe to call twice. */
+  /** Stops watching. `current` keeps its last value. Safe to call twice. */
   async close(): Promise<void> {
     this.#stop.abort();
     this.#finish(undefined);
@@ -177,14 +176,14 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
           next = revision + 1;
         }
       } catch (error) {
-        // Some changes since `next` are compacted. Read the newest values instead.
+        // Some changes since `next` are compacted. Read the current values instead.
         if (StoreError.is(error, "COMPACTED")) next = 0;
         else if (isTemporary(error, this.#client)) await bounds.pause(100);
         else if (bounds.ended === undefined) {
           this.#finish(error);
-          // A client in the member's own process has no other member.
+          // An in-process client has no other member to fail over to.
           if (StoreError.is(error, "CANCELLED") || this.#client.host.isInProcess) return;
-          // The user may get the right back. Try seldom, because a login costs the member much time.
+          // The user may regain the permission. Retry rarely, because authentication is expensive for the member.
           next = 0;
           await bounds.pause(10_000);
         }
@@ -194,7 +193,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     this.#finish(bounds.ended);
   }
 
-  /** Reads the present values. Returns the revision at which the watch must start. */
+  /** Reads the current values. Returns the revision at which the watch must start. */
   async #look(call: RequestOptions): Promise<number> {
     const prefix = this.#only === undefined;
     const { header, kvs } = await this.#client.get(this.key, { prefix, ...call });
@@ -209,7 +208,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
       if (update.kind === "invalid") {
         const valid = await this.#lastValid(kv, known?.revision ?? 0, call);
         updates.push(...valid);
-        // The known value was deleted before the key was created anew.
+        // The known value was deleted before the key was recreated.
         if (valid.length === 0 && known !== undefined && known.revision < kv.createRevision) {
           updates.push({ kind: "absent", key, revision: revision(kv.createRevision - 1) });
         }
@@ -224,7 +223,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     return header.revision + 1;
   }
 
-  /** The newest valid value between the revision `after` and the invalid one, as far as the history goes back. */
+  /** The latest valid value between the revision `after` and the invalid value, as far back as the history goes. */
   async #lastValid(invalid: StoredKeyValue, after: number, call: RequestOptions): Promise<ConfigUpdate<T>[]> {
     let { version, modRevision } = invalid;
     for (let i = 0; i < HISTORY_MAX && version > 1; i++) {
@@ -275,25 +274,25 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
 }
 
 /**
- * Adds an update to the earlier ones of the same key. An invalid value replaces only an older invalid one. Other
- * updates replace all.
+ * Coalesces an update with the earlier ones of the same key. An invalid value replaces only an older invalid one. Any
+ * other update replaces all.
  */
 function follow<T>(pending: readonly ConfigUpdate<T>[] = [], update: ConfigUpdate<T>): readonly ConfigUpdate<T>[] {
   if (update.kind !== "invalid") return [update];
   return [...pending.filter(({ kind }) => kind !== "invalid"), update];
 }
 
-/** One iteration of `updates()`. It keeps at most two updates of each key. */
+/** One iteration of `updates()`. It buffers at most two updates per key. */
 class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   readonly #left: (reader: UpdateIterator<T>) => void;
   readonly #slice: TimeSlice;
   readonly #pending = new Map<string, readonly ConfigUpdate<T>[]>();
-  /** The keys whose absence is reported, because the reader has seen their values. */
+  /** The keys that the reader has seen a value for. Only their deletion is reported. */
   readonly #known: Set<string>;
   #waiting: Deferred<IteratorResult<ConfigUpdate<T>, undefined>> | undefined;
   #end: { error: unknown } | undefined;
 
-  /** `only`: the one key that the watcher follows. The first report may be that this key does not exist. */
+  /** `only` is the single watched key. The first update may report that this key does not exist. */
   constructor(only: string | undefined, slice: TimeSlice, left: (reader: UpdateIterator<T>) => void) {
     this.#known = new Set(only === undefined ? [] : [only]);
     this.#slice = slice;

@@ -1,4 +1,7 @@
-/** What `Mutex` and `Election` share: a key in the queue. The session with the oldest key holds the lock, or leads. */
+/**
+ * A contender for a lock or a leadership: the logic that `Mutex` and `Election` share. Each contender has a key in the
+ * queue. The session with the oldest key holds the lock, or is the leader.
+ */
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -28,18 +31,18 @@ const waiters = new WeakMap<Session, Waiters>();
 /** A `lock()` or `campaign()` in flight. */
 interface Entering {
   readonly wait: Bounds;
-  /** Resolves when the call is over, with its error if it failed. */
+  /** Resolves when the call completes, with its error if it failed. */
   readonly ended: Deferred<unknown>;
   /** The call's key, once it is in the queue. */
   stay?: Stay;
-  /** `leave` has ended the call. */
+  /** Set if `leave` has cancelled the call. */
   isResigned?: true;
 }
 
 export class Standing {
   readonly session: Session;
   readonly queueKey: QueueKey;
-  /** The newest ownership. It may be over. */
+  /** The latest ownership. It may already be released or lost. */
   ownership: Ownership | undefined;
   readonly #waiters: Waiters;
   #entering: Entering | undefined;
@@ -54,12 +57,12 @@ export class Standing {
     waiters.set(session, this.#waiters);
   }
 
-  /** The key's create revision while this object holds the lock or leads. */
+  /** The fencing token: the key's create revision, while this object holds the lock or the leadership. */
   get token(): Revision | undefined {
     return this.#turn?.stay.sharedKey.token;
   }
 
-  /** The header of the answer that showed that this object holds the lock or leads. */
+  /** The header of the response that confirmed that this object holds the lock or the leadership. */
   get header(): ResponseHeader | undefined {
     return this.#turn?.header;
   }
@@ -82,8 +85,8 @@ export class Standing {
   }
 
   /**
-   * Takes over the leadership of an earlier `Election` object, without a check that the key still leads. `token` is the
-   * key's create revision.
+   * Takes over the leadership of an earlier `Election` object, without checking that its key is still the leader's.
+   * `token` is the key's create revision.
    */
   resume(token: Revision): void {
     this.#turn = { stay: resumed(this.queueKey, token), header: undefined };
@@ -98,12 +101,12 @@ export class Standing {
   }
 
   #own(token: Revision, confirmation: Confirmation): void {
-    // A second `lock()` of the holder changes nothing.
+    // A second `lock()` by the holder changes nothing.
     if (this.ownership?.token === token && !this.ownership.signal.aborted) return;
     this.ownership = new Ownership(this.session, this.queueKey.key, token, confirmation);
   }
 
-  /** `take` waits for the lock or the leadership. `tryTake` returns false if another session has it. */
+  /** `take` waits for the lock or the leadership. `tryTake` returns false if another session holds it. */
   async enter(value: Uint8Array, options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
     const { session, queueKey } = this;
     const { client, signal } = session;
@@ -153,9 +156,9 @@ export class Standing {
   }
 
   /**
-   * Deletes the key, and ends a call that still waits for it. Returns whether the key still existed when this call began,
-   * or `undefined` if this object had no key. If `options` end the wait first, throws with outcome "unknown". The
-   * deletion then goes on until a member answers or the session ends.
+   * Deletes the key, and cancels a call that is still waiting. Returns whether the key still existed when this call
+   * started, or `undefined` if this object had no key. If the timeout or signal in `options` fires first, throws with
+   * the outcome "unknown". The deletion is then retried until a member responds or the session ends.
    */
   async leave(options: WaitOptions): Promise<boolean | undefined> {
     const entering = this.#entering;
@@ -172,7 +175,7 @@ export class Standing {
 
     entering.isResigned = true;
     entering.wait.end(new StoreError("CANCELLED"));
-    // The call may have won at the last moment. Its key must go even if this caller stops waiting.
+    // The call may have won at the last moment. Its key must be deleted even if this caller stops waiting.
     const left = entering.ended.promise.then(async (error) => {
       const stay = this.#turn?.stay ?? entering.stay;
       if (stay !== undefined) await this.#delete(stay, wait, wasAlive);
@@ -195,16 +198,16 @@ export class Standing {
       this.#leaving = undefined;
       if (!signal.aborted) throw error;
     }
-    // The session has ended, but its lease may still keep the key, so delete the key now.
+    // The session has ended, but its lease may still hold the key, so delete the key now.
     const had = await this.#leave(stay, wait).catch((error: unknown) => {
       // The first attempts may have deleted it.
       throw forCaller(error, "unknown");
     });
-    // If the lease has ended because no member answered in time, the key existed until then.
+    // If the lease expired because no member responded in time, the key existed until then.
     return had || (wasAlive && client.host.clock.now() >= this.session.deadline);
   }
 
-  /** Without `wait`, repeats the deletion for as long as the session lives. */
+  /** Without a context from the caller, retries the deletion for as long as the session is alive. */
   async #leave(stay: Stay, wait?: Bounds): Promise<boolean> {
     const { client, signal } = this.session;
     using lasting = new Bounds(client, {}, signal);

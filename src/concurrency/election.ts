@@ -33,17 +33,17 @@ const RESUMED: Shape<Parameters<typeof Election.resume>[2]> = object(
 /** The current leader of an election. */
 export interface LeaderAnswer {
   readonly header: ResponseHeader;
-  /** The leader's key. Its value is what the leader proclaims. */
+  /** The leader's key-value. Its value is the one that the leader proclaimed. */
   readonly kv: StoredKeyValue;
 }
 
 /**
- * One candidate in an election. Candidates wait in a queue: the oldest leads until it resigns or its session ends.
- * Programs that use etcd's own packages can stand in the same election.
+ * Leader election: one candidate in an election. Candidates wait in a FIFO queue. The oldest one leads until it resigns
+ * or its session ends. Applications that use etcd's concurrency package can campaign in the same election.
  *
- * **After a pause, a leader may not know yet that another candidate leads now.** To keep its late writes out, put them
- * in a transaction with the condition `isLeader()`. Other systems can check `token`: each leader has a higher token
- * than all leaders before.
+ * **After a process pause, a leader may not know yet that it has been replaced.** To fence off its late writes, put
+ * them in a transaction with the condition `isLeader()`. Other systems can check the fencing token, `token`: each
+ * leader has a higher token than all earlier leaders.
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });
@@ -52,12 +52,12 @@ export interface LeaderAnswer {
  * while (!election.signal.aborted) await client.txn().if(election.isLeader()).then(op.put("tick", "...")).commit();
  */
 export class Election extends Printable {
-  /** The session. When it ends, the leadership ends too. */
+  /** The candidate's session. The leadership is lost when the session expires or is closed. */
   readonly session: Session;
   /** The candidate's key: `<name>/<lease in hexadecimal>`. */
   readonly key: Uint8Array;
   readonly #standing: Standing;
-  /** The header of the last proclamation. */
+  /** The header of the last `proclaim` response. */
   #proclaimed: ResponseHeader | undefined;
 
   /** Writes nothing yet: `campaign()` enters the election. Throws `INVALID_REQUEST` if the name is empty. */
@@ -70,8 +70,8 @@ export class Election extends Printable {
   }
 
   /**
-   * Continues a leadership that an earlier `Election` with the same lease has won. The next `proclaim` shows whether
-   * that candidate still leads. Throws `INVALID_REQUEST` if `key` does not belong to this session.
+   * Resumes a leadership that an earlier `Election` with the same lease has won. The next `proclaim` shows whether that
+   * candidate is still the leader. Throws `INVALID_REQUEST` if `key` does not belong to this session.
    */
   static resume(
     session: Session,
@@ -87,20 +87,24 @@ export class Election extends Printable {
     return election;
   }
 
-  /** The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. `signal` shows a loss. */
+  /**
+   * The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. Use `signal`
+   * to detect a lost leadership.
+   */
   get token(): Revision | undefined {
     return this.#standing.token;
   }
 
-  /** The header of the answer that made this candidate the leader, or of its last proclamation. */
+  /** The header of the response that made this candidate the leader, or of its last `proclaim`. */
   get header(): ResponseHeader | undefined {
     return this.#proclaimed ?? this.#standing.header;
   }
 
   /**
-   * Aborts when this candidate no longer leads: with `ELECTION_NOT_LEADER` when `resign` begins, and with `SESSION_LOST`
-   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new leadership has a new signal, so
-   * read it after `campaign()`. While this candidate does not lead, the signal is aborted.
+   * Aborts when this candidate is no longer the leader: with `ELECTION_NOT_LEADER` when `resign` starts, and with
+   * `SESSION_LOST` when the session ends or another client deletes `key`. `Held.signal` says how soon. Each new
+   * leadership has a new signal, so read it after `campaign()`. While this candidate is not the leader, the signal is
+   * aborted.
    */
   get signal(): AbortSignal {
     return this.#standing.signal;
@@ -112,12 +116,13 @@ export class Election extends Printable {
   }
 
   /**
-   * Enters the election with this value and waits until this candidate leads. If it leads already, only the value
+   * Enters the election with this value, and waits until this candidate is the leader. If it already is, only the value
    * changes.
    *
-   * Throws `SESSION_LOST` if the session ends during the wait. Throws `ELECTION_NOT_LEADER` if `resign()` is called, or
-   * if somebody deletes the candidate's key. You can campaign again then, because the session still lives. Throws
-   * `CANCELLED` if `signal` aborts, and `DEADLINE_EXCEEDED` after `timeoutMs`. The candidate then leaves the queue.
+   * Throws `SESSION_LOST` if the session expires or is closed during the wait. Throws `ELECTION_NOT_LEADER` if
+   * `resign()` is called, or if another client deletes the candidate's key. The session is then still alive, so you can
+   * campaign again. Throws `CANCELLED` if `signal` aborts, and `DEADLINE_EXCEEDED` after `timeoutMs`. The candidate
+   * then leaves the queue.
    */
   async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
@@ -127,8 +132,8 @@ export class Election extends Printable {
   }
 
   /**
-   * Changes the leader's value. Throws `ELECTION_NOT_LEADER` if this candidate no longer leads. Also throws the errors
-   * of a write. After an error with outcome "unknown", the value may have changed, or may still change.
+   * Changes the leader's value. Throws `ELECTION_NOT_LEADER` if this candidate is no longer the leader. Also throws the
+   * errors of a write. After an error with the outcome "unknown", the value may have changed, or may still change.
    */
   async proclaim(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
@@ -150,28 +155,31 @@ export class Election extends Printable {
   }
 
   /**
-   * Gives up the leadership or the place in the queue, so that the next candidate leads. Returns false if this
-   * candidate was not in the queue. Throws the same errors as `Mutex.unlock`.
+   * Gives up the leadership or the place in the queue, so that the next candidate becomes the leader. Returns false if
+   * this candidate was not in the queue. Throws the same errors as `Mutex.unlock`.
    */
   async resign(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
     return (await this.#standing.leave(options)) ?? false;
   }
 
-  /** A condition for `txn().if()`: true while this candidate leads. Throws `ELECTION_NOT_LEADER` if it does not. */
+  /**
+   * Returns a condition for `txn().if()` that holds while this candidate is the leader. Throws `ELECTION_NOT_LEADER` if
+   * it is not the leader.
+   */
   isLeader(): Compare {
     const { token } = this;
     if (token === undefined) throw new StoreError("ELECTION_NOT_LEADER");
     return createdAt(this.key, token);
   }
 
-  /** Reads who leads now. Throws `ELECTION_NO_LEADER` if nobody does. */
+  /** Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none. */
   async leader(options: RequestOptions = {}): Promise<LeaderAnswer> {
     check(CALL_OPTIONS, options);
     return leaderOf(this.session.client, this.#standing.queueKey.prefix, options);
   }
 
-  /** Follows who leads, as `observeElection` does. You need not be a candidate. */
+  /** Observes the leader, like `observeElection`. You do not have to be a candidate. */
   observe(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncGenerator<LeaderAnswer, void, undefined> {
     check(SIGNAL_OPTION, options);
     return observe(this.session.client, this.#standing.queueKey.prefix, options);
@@ -186,9 +194,9 @@ async function leaderOf(client: ClientView, prefix: Uint8Array, options: Request
 }
 
 /**
- * Reports the leader of an election and its value: first the current leader, then each change. While nobody leads, the
- * loop waits. A slow reader may miss some leaders, but not the newest one. The iteration ends when you leave the loop or call `return()`.
- * If `signal` aborts, it rejects with `CANCELLED`.
+ * Observes the leader of an election and its value: yields the current leader, then each change. While there is no
+ * leader, the loop waits. A slow reader may miss some leaders, but never the latest one. The iteration stops when you
+ * leave the loop or call `return()`. If `signal` aborts, it rejects with `CANCELLED`.
  *
  * @example
  * for await (const { kv } of observeElection(client, "scheduler", { signal })) console.log("leader:", kv.text());
@@ -221,7 +229,7 @@ async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSig
       at ??= await firstPut(client, prefix, header.revision, bounds);
       // After a lost watch, do not report the same leader and value again.
       const isNew = isNewLeader(sent, at.kv);
-      // The caller may change the bytes that it gets.
+      // The caller may modify the bytes that it gets.
       const key = ownBytes(at.kv.key);
       sent = { key, modRevision: at.kv.modRevision };
       if (isNew) yield [{ header: at.header, kv: at.kv }];
@@ -234,7 +242,7 @@ async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSig
         }
       }
     } catch (error) {
-      // After `COMPACTED`, changes are lost, so read the current leader again at once.
+      // After `COMPACTED`, events are lost, so reread the current leader immediately.
       if (!StoreError.is(error, "COMPACTED")) await bounds.pauseAfter(error);
     }
   }

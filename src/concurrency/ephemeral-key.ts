@@ -1,4 +1,4 @@
-/** Keeps a key registered for as long as its process lives. */
+/** Ephemeral keys, for service discovery: keeps a key registered for as long as its process is alive. */
 import { onceAborted } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
@@ -11,7 +11,7 @@ import { followKey } from "./follow-key.ts";
 import { HOLD_OPTIONS, type HoldOptions, TTL } from "./lock.ts";
 import { Session } from "./session.ts";
 
-/** The key of a process that is running. `present` makes it, and `close` deletes it. */
+/** An ephemeral key: it exists while its process is running. `present` creates it, and `close` deletes it. */
 export class Presence implements AsyncDisposable {
   readonly #client: ClientView;
   readonly #key: Uint8Array;
@@ -22,7 +22,7 @@ export class Presence implements AsyncDisposable {
   #session: Session | undefined;
   /** Resolves when the key is registered. Rejects if that is impossible. */
   #registered: Promise<Session> | undefined;
-  /** Resolves when all earlier calls of `set` have ended. */
+  /** Resolves when all earlier calls of `set` have completed. */
   #setting: Promise<void> = Promise.resolve();
 
   /** @internal */
@@ -34,8 +34,8 @@ export class Presence implements AsyncDisposable {
   }
 
   /**
-   * Aborts when the key cannot be registered again. The reason of the signal is the error, such as `PERMISSION_DENIED`
-   * or `NO_SPACE`. It is `SESSION_LOST` if another process has registered the key.
+   * Aborts when the key cannot be registered again. The signal's reason is the error, such as `PERMISSION_DENIED` or
+   * `NO_SPACE`. It is `SESSION_LOST` if another process has registered the key.
    */
   get signal(): AbortSignal {
     return this.#lost.signal;
@@ -47,7 +47,7 @@ export class Presence implements AsyncDisposable {
    */
   async set(value: string | Uint8Array): Promise<void> {
     const after = bytesOf(value, "value");
-    // Calls run one after the other, so that the last one wins.
+    // Serialize the calls, so that the last one wins.
     const setting = this.#setting.then(() => this.#change(after));
     this.#setting = setting.catch(() => {});
     await setting;
@@ -57,7 +57,7 @@ export class Presence implements AsyncDisposable {
     using closing = new Bounds(this.#client, {}, this.#closed.signal);
     for (;;) {
       const session = await closing.until(this.#registered!);
-      // The lease of a lost session may still exist. Do not put the key on it, because the key would end with it.
+      // The lease of a lost session may still exist. Do not attach the key to it, because the key would expire with it.
       using bounds = new Bounds(this.#client, { signal: closing.signal }, session.signal);
       try {
         const isOurs = compare.lease(this.#key, "=", session.lease);
@@ -70,15 +70,15 @@ export class Presence implements AsyncDisposable {
       } catch (error) {
         if (!StoreError.is(error, "LEASE_NOT_FOUND") && !StoreError.is(error, "SESSION_LOST")) throw error;
       }
-      // The key or the lease is gone, or another process has registered the key. The end of the session starts the next
-      // registration, which finds out.
+      // The key or the lease is gone, or another process has registered the key. Ending the session triggers the next
+      // registration, which finds out which.
       session.orphan();
     }
   }
 
   /**
-   * Deletes the key and ends. Never rejects: if no member answers, the key is deleted after `ttl` seconds. Safe to call
-   * twice.
+   * Deletes the key and stops keeping it alive. Never rejects: if no member responds, the key expires after `ttl`
+   * seconds. Safe to call twice.
    */
   async close(): Promise<void> {
     this.#closed.abort(new StoreError("CANCELLED"));
@@ -108,7 +108,7 @@ export class Presence implements AsyncDisposable {
         this.#closed.signal.throwIfAborted();
         revision = await this.#put(session.lease, bounds, before);
       } catch (error) {
-        // If the caller has given up, orphan the session, so that disposing of it waits only briefly for an answer.
+        // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
         if (bounds.ended !== undefined) session.orphan();
         await session[Symbol.asyncDispose]();
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
@@ -118,7 +118,7 @@ export class Presence implements AsyncDisposable {
         key: this.#key,
         revision,
         isOurs: ({ lease }) => lease === session.lease,
-        // The lease has no key any more. The end of its session starts the next registration.
+        // The lease no longer has a key. Closing its session triggers the next registration.
         lost: () => void session[Symbol.asyncDispose](),
       });
       onceAborted(session.signal, () => {
@@ -138,8 +138,8 @@ export class Presence implements AsyncDisposable {
   }
 
   /**
-   * The first registration replaces an older key. Later ones do not replace the key of another process. Returns a
-   * revision at which the key was on the lease.
+   * The first registration overwrites an existing key. Later ones do not overwrite the key of another process. Returns
+   * a revision at which the key was attached to the lease.
    */
   async #put(lease: LeaseId, bounds: Bounds, before: LeaseId | undefined): Promise<number> {
     const [client, key, value] = [this.#client, this.#key, this.#value];
@@ -159,19 +159,20 @@ export class Presence implements AsyncDisposable {
 }
 
 /**
- * Registers `key` until you call `close()` on the result, or until this process dies.
+ * Puts an ephemeral key, for service discovery. The key stays registered until you call `close()` on the result, or
+ * until this process dies.
  *
- * For this, `present` opens a session of its own. The session is lost if the process is suspended or cut off for longer
- * than `ttl`. `present` then opens a new session and puts the key again, unless another process has registered the key
- * meanwhile. It does the same if somebody deletes the key. For these checks, which `set` makes too, the user needs
- * permission to read the key.
+ * `present` opens its own session for the key. The session is lost if the process is paused or partitioned from the
+ * cluster for longer than `ttl`. `present` then opens a new session and puts the key again, unless another process has
+ * registered the key in the meantime. It does the same if another client deletes the key. For these checks, which `set`
+ * makes too, the user needs permission to read the key.
  *
  * `signal` and `timeoutMs` apply to the first registration. Throws `INVALID_REQUEST`, `CANCELLED`, `DEADLINE_EXCEEDED`,
  * and the errors of a write.
  *
  * @example
- * await using here = await present(client, "services/web/7", "10.0.0.7:8080");
- * await here.set("10.0.0.7:8081");
+ * await using instance = await present(client, "services/web/7", "10.0.0.7:8080");
+ * await instance.set("10.0.0.7:8081");
  */
 export async function present(
   client: ClientView,

@@ -1,33 +1,34 @@
 /**
- * Notices when somebody else deletes a key that a session relies on. The lease does not show that: it lives on.
+ * Detects when another client deletes a key that a session relies on. The lease does not show this, because it stays
+ * alive.
  *
- * A watch reports the change at once. But a watch can stall without an error, for example on a partitioned member. So a
- * linearizable read also confirms the key three times within each TTL (docs/internals/decisions/0039).
+ * A watch reports the change immediately. But a watch can stall without an error, for example on a partitioned member.
+ * So a linearizable read also confirms the key three times per TTL (docs/internals/decisions/0039).
  */
 import { StoreError } from "../base/errors.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { Bounds } from "./call-context.ts";
 import type { Session } from "./session.ts";
 
-/** Most locks are released sooner than this, and then cost no watch. The watch still gets all earlier changes. */
+/** Most locks are released sooner than this, and so never need a watch. The watch still gets all earlier events. */
 const WATCH_AFTER_MS = 50;
 const RETRY_MS = 100;
-/** One read may take a third of the TTL, but at most this long, so that another member can still be asked. */
+/** A read times out after a third of the TTL, capped at this value, so that there is time to try another member. */
 const READ_MS_MAX = 5_000;
 
 export interface FollowedKey {
   readonly key: Uint8Array;
-  /** The key was as wanted at this revision. */
+  /** A revision at which the key was in the expected state. */
   readonly revision: number;
-  /** Whether the key, if it exists, is as wanted. */
+  /** Whether the key, if it exists, is in the expected state. */
   readonly isOurs: (kv: KeyValue) => boolean;
-  /** Called after each read that found the key as wanted, with the time at which the read was sent. */
+  /** Called after each read that found the key in the expected state, with the time at which the read was sent. */
   readonly confirmed?: (sentAt: number) => void;
-  /** Called once, if the key is deleted or no longer as wanted. */
+  /** Called once, when the key is deleted or no longer in the expected state. */
   readonly lost: () => void;
 }
 
-/** Follows the key until it is lost or the session ends. Returns a function that stops earlier. */
+/** Monitors the key until it is lost or the session ends. Returns a function that stops monitoring earlier. */
 export function followKey(session: Session, followed: FollowedKey): () => void {
   let bounds: Bounds | undefined;
   const timer = session.client.host.clock.after(WATCH_AFTER_MS, () => {
@@ -73,7 +74,7 @@ async function follow({ client, ttl }: Session, followed: FollowedKey, bounds: B
     const sentAt = clock.now();
     try {
       const call = { signal, timeoutMs: Math.min(intervalMs, READ_MS_MAX) };
-      // Not `keysOnly`: etcd 3.7 then leaves out the lease.
+      // Not `keysOnly`: etcd 3.7 then omits the lease.
       const { header, result } = await client.request({ kind: "range", key }, call, "urgent");
       check(result.kvs[0]);
       if (signal.aborted) return;

@@ -11,8 +11,8 @@ import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from
 
 export interface InitializeOptions extends HoldOptions {
   /**
-   * Seconds after which the key `name` is deleted, so that a later call runs `fn` again. Default: the key stays. For jobs
-   * that run at certain times: put the time into `name`, and give this option.
+   * Seconds after which the key `name` expires, so that a later call runs `fn` again. Default: the key never expires.
+   * For scheduled jobs, put the scheduled time into `name`, and set this option.
    */
   readonly forgetAfter?: number | undefined;
 }
@@ -20,20 +20,20 @@ export interface InitializeOptions extends HoldOptions {
 const OPTIONS: Shape<InitializeOptions> = object({ ...HOLD, forgetAfter: positive });
 
 /**
- * Runs `fn` once for the whole cluster, however many processes call this. Calls that come while `fn` runs wait until it
- * has finished. Later calls return at once. Returns true if this call has run `fn` and marked it as done.
+ * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
+ * it has finished. Later calls return immediately. Returns true if this call ran `fn` and marked it as done.
  *
  * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. A `Mutex` of the
- * same name makes sure that only one process runs `fn` at a time.
+ * same name ensures that only one process runs `fn` at a time.
  *
- * If a process dies half-way, another one runs `fn` from the start. So `fn` must be safe to repeat, and its writes need
+ * If a process crashes midway, another one runs `fn` from the start. So `fn` must be idempotent, and its writes need
  * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
- * `SESSION_LOST` with outcome "unknown" if `fn` has run, but another process may have taken over before the key was
+ * `SESSION_LOST` with the outcome "unknown" if `fn` has run, but another process may have taken over before the key was
  * written.
  *
  * `timeoutMs` and `signal` limit the wait for other processes. Once `fn` has returned, they do not prevent the write of
- * the key. So **a return means that the job is finished**: if `fn` stops early because its `signal` has aborted, it must
- * throw. Errors after `fn` has returned have the outcome "unknown".
+ * the key. So **returning means that the job is finished**: if `fn` stops early because its `signal` has aborted, it
+ * must throw. Errors after `fn` has returned have the outcome "unknown".
  *
  * @example
  * await initializeOnce(client, "setup/v1", async ({ isOwner }) => {
@@ -54,7 +54,7 @@ export async function initializeOnce(
   const { signal, timeoutMs, forgetAfter: ttl } = options;
   const marker = bytesOf(name, "name of an initialization");
   if (marker.length === 0) throw malformedRequest("an initialization needs a name");
-  // Otherwise only the record of the job would fail, and each call would run the job again.
+  // Fail early. Otherwise only the write of the marker would fail, and each call would run the job again.
   if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
   using bounds = new Bounds(client, { signal, timeoutMs });
   const isDone = async (): Promise<boolean> =>
@@ -70,12 +70,14 @@ export async function initializeOnce(
       // That read may have outlasted the lock. Then another process may be running the job.
       if (lock.isLost) continue;
       await fn(lock);
-      // The caller's limits are for waiting. They must not cancel the record of finished work, or it would run again.
+      // The caller's timeout and signal limit only the wait. They must not cancel the write of the marker, or the
+      // finished job would run again.
       recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
     } finally {
       if (recording === undefined) await lock[Symbol.asyncDispose]();
     }
-    // In an outage, a caller that has given up waits only as long as the session lives. The record is retried without it.
+    // In an outage, a caller that has given up waits only while the session is alive. The marker write is retried in
+    // the background.
     const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
     return await Promise.race([recording, outage]).catch(throwAfterJob);
   }
@@ -85,7 +87,10 @@ function abortOf(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => onceAborted(signal, resolve));
 }
 
-/** Writes the marker, and retries until a member responds or the client closes. Returns whether it is this run's. */
+/**
+ * Writes the marker, and retries until a member responds or the client closes. Returns whether the marker is from this
+ * run.
+ */
 async function record(client: ClientView, marker: Uint8Array, lock: Held, ttl: number | undefined): Promise<boolean> {
   using bounds = new Bounds(client, {});
   const mine = String(lock.token);

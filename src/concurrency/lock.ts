@@ -12,16 +12,19 @@ import { Mutex } from "./mutex.ts";
 import { Session, ttlShape } from "./session.ts";
 
 /**
- * `timeoutMs` limits the wait. If `signal` aborts during the wait, the wait ends. If it aborts later, the `signal` of the
- * lock or leadership aborts too.
+ * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
+ * `signal` of the lock or leadership aborts too.
  */
 export interface HoldOptions extends WaitOptions {
-  /** If this process dies or is cut off, another one takes over after this many seconds. Default 10. */
+  /**
+   * The session's TTL in seconds. If this process crashes or is partitioned from the cluster, another one takes over
+   * after this time. Default 10.
+   */
   readonly ttl?: number | undefined;
 }
 
 export interface LeadOptions extends HoldOptions {
-  /** The value that observers of the election read while this process leads. Default: empty. */
+  /** The value that observers of the election see while this process is the leader. Default: empty. */
   readonly value?: string | Uint8Array | undefined;
 }
 
@@ -29,7 +32,7 @@ export const HOLD: Fields<HoldOptions> = { ...CALL, ttl: ttlShape };
 export const HOLD_OPTIONS: Shape<HoldOptions> = object(HOLD);
 const LEAD_OPTIONS: Shape<LeadOptions> = object({ ...HOLD, value: textOrBytes });
 export const TTL = 10;
-/** `lead` waits this long before it runs a job again that has failed. */
+/** The backoff before `lead` reruns a job that has failed. */
 const LOST_PAUSE_MS = 100;
 
 const waitOf = ({ signal, timeoutMs }: HoldOptions): WaitOptions => ({ signal, timeoutMs });
@@ -39,25 +42,25 @@ export function throwAfterJob(error: unknown): never {
   throw forCaller(error, "unknown");
 }
 
-/** A lock or a leadership, with a session of its own. */
+/** A handle to a held lock or leadership, with its own session. */
 export class Held implements AsyncDisposable {
   /**
    * Aborts when you must stop the work that needs the lock or the leadership:
-   * - When the session ends, and when `release` begins. That is before another process can take over.
-   * - When the `signal` that you gave aborts.
-   * - When somebody else deletes the key or revokes the lease. The next process then takes over at once. The signal aborts
-   *   when this process hears of it, at the latest after `ttl` seconds. Until then, only `isOwner()` and the fencing
-   *   token protect you.
+   * - When the session ends, and when `release` starts. That is before another process can take over.
+   * - When the `signal` that you passed aborts.
+   * - When another client deletes the key or revokes the lease. The next process then takes over immediately.
+   *   The signal aborts when this process detects it, after `ttl` seconds at the latest. Until then, only
+   *   `isOwner()` and the fencing token protect you.
    *
-   * A signal aborts only while the event loop runs. After long synchronous work, call `assertHeld()`.
+   * A signal can abort only while the event loop runs. After long synchronous work, call `assertHeld()`.
    */
   readonly signal: AbortSignal;
-  /** The fencing token. Each holder has a higher token than all holders before. */
+  /** The fencing token. Each holder has a higher token than all earlier holders. */
   readonly token: Revision;
   /** @internal */
   readonly session: Session;
   /**
-   * True if the lock or the leadership was still held when the holder gave it up.
+   * True if the lock or the leadership was still held when the holder released it.
    *
    * @internal
    */
@@ -73,7 +76,7 @@ export class Held implements AsyncDisposable {
     this.session = turn.session;
     this.token = turn.token!;
     this.signal = this.#abort.signal;
-    // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would keep a record of each lock.
+    // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
     const forget = onceAborted(signal, () => this.#abort.abort(signal?.reason));
     const held = turn.signal;
     onceAborted(held, () => {
@@ -84,7 +87,7 @@ export class Held implements AsyncDisposable {
   }
 
   /**
-   * True if the lock or the leadership may have ended before the holder gave it up.
+   * True if the lock or the leadership may have been lost before the holder released it.
    *
    * @internal
    */
@@ -93,19 +96,19 @@ export class Held implements AsyncDisposable {
   }
 
   /**
-   * Makes a condition for `txn().if()`. It is false once another process may have taken over, so it keeps late writes
-   * out.
+   * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
+   * writes.
    */
   readonly isOwner = (): Compare => createdAt(this.#turn.key, this.token);
 
   /**
-   * Throws `SESSION_LOST` if the lock or the leadership may be lost. After `release`, it throws too. It checks the clock
-   * and sends no request, so it is cheap, and it is right even if the event loop was blocked. Call it before each step
-   * of long work.
+   * Throws `SESSION_LOST` if the lock or the leadership may be lost. It also throws after `release`. It checks the
+   * clock and sends no request, so it is cheap, and it is correct even if the event loop was blocked. Call it before
+   * each step of long work.
    */
   readonly assertHeld = (): void => this.#turn.assertHeld();
 
-  /** Gives up the lock or the leadership. Returns whether it was still held. Throws the errors of `Mutex.unlock`. */
+  /** Releases the lock or the leadership. Returns whether it was still held. Throws the errors of `Mutex.unlock`. */
   async release(): Promise<boolean> {
     const wasHeld = this.#giveUp();
     try {
@@ -115,7 +118,7 @@ export class Held implements AsyncDisposable {
     } catch (error) {
       if (isQueueKeyLost(error)) return false;
       this.isReleased ||= wasHeld;
-      // Perhaps no member can be reached. So orphan the session: disposing of it then waits only briefly for an answer.
+      // The cluster may be unreachable. So orphan the session: disposing of it then waits only briefly for a response.
       this.session.orphan();
       throw error;
     } finally {
@@ -123,7 +126,7 @@ export class Held implements AsyncDisposable {
     }
   }
 
-  /** Like `release`, but never rejects: if no member answers, the session's lease ends by itself. */
+  /** Like `release`, but never rejects: if no member responds, the session's lease expires by itself. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#giveUp()) this.isReleased = true;
     await this.session[Symbol.asyncDispose]();
@@ -141,7 +144,7 @@ export class Held implements AsyncDisposable {
 
 /**
  * Opens a session, and waits for the lock or the leadership. If the session or its key is lost during the wait, `take`
- * begins again with a new session, because no work relies on the old one yet.
+ * starts over with a new session, because no work relies on the old one yet.
  */
 async function take(
   client: ClientView,
@@ -150,7 +153,7 @@ async function take(
   enter: (session: Session, wait: WaitOptions) => Promise<Mutex | Election>,
 ): Promise<Held> {
   for (;;) {
-    // A lost answer may leave a lease behind. Nobody renews it, so it ends by itself.
+    // A lost response may leak a lease. It is not renewed, so it expires by itself.
     const session = await bounds.persist((call) => Session.open(client, { ttl, ...call }));
     try {
       const turn = await enter(session, { signal: bounds.signal });
@@ -158,7 +161,7 @@ async function take(
       turn.assertHeld();
       return new Held(turn, signal);
     } catch (error) {
-      // If the caller has given up, orphan the session, so that disposing of it waits only briefly for an answer.
+      // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
       if (bounds.ended !== undefined) session.orphan();
       await session[Symbol.asyncDispose]();
       if (bounds.ended !== undefined) throw forCaller(bounds.ended);
@@ -167,14 +170,14 @@ async function take(
   }
 }
 
-/** Like `takeLock`, for use inside another call, whose `bounds` limit the wait. */
+/** Like `takeLock`, for use inside another call, whose call context limits the wait. */
 export function takeLockWithin(
   client: ClientView,
   name: string | Uint8Array,
   bounds: Bounds,
   options: HoldOptions,
 ): Promise<Held> {
-  // The caller may change its bytes before the session is open.
+  // The caller may modify its bytes before the session is open.
   const own = bytesOf(name, "name of a lock");
   return take(client, bounds, options, async (session, wait) => {
     const mutex = new Mutex(session, own);
@@ -184,13 +187,15 @@ export function takeLockWithin(
 }
 
 /**
- * Waits for a lock, with a session of its own, and returns it. `Mutex` says more about locks.
+ * Acquires a distributed lock with its own session, and returns a handle to it. Waits while another session holds the
+ * lock. See `Mutex` for more about locks.
  *
- * The lock is not reentrant. If its holder waits for the same name again, it waits for itself: that cannot be told from
- * another task of the same process.
+ * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
+ * distinguished from another task of the same process.
  *
- * Throws `INVALID_REQUEST` if the name is empty, or if the queue below `<name>/` has data or a lock `<name>/<more>`.
- * Throws `CANCELLED` if `signal` aborts, `DEADLINE_EXCEEDED` after `timeoutMs`, and the errors of a write.
+ * Throws `INVALID_REQUEST` if the name is empty, or if the queue under `<name>/` contains data or a lock
+ * `<name>/<more>`. Throws `CANCELLED` if `signal` aborts, `DEADLINE_EXCEEDED` after `timeoutMs`, and the errors of a
+ * write.
  *
  * @example
  * await using lock = await takeLock(client, "jobs/nightly");
@@ -208,11 +213,11 @@ export async function takeLock(
 }
 
 /**
- * Runs `fn` while this process holds a lock, and returns the result of `fn`. If `fn` throws, this call throws the same
- * error. In both cases the lock is released.
+ * Runs `fn` while this process holds a distributed lock, and returns the result of `fn`. If `fn` throws, this call
+ * throws the same error. In both cases the lock is released.
  *
- * Throws the errors of `takeLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown": `SESSION_LOST`
- * if the lock was lost before `fn` had finished, and the errors of `Held.release`.
+ * Throws the errors of `takeLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown":
+ * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `Held.release`.
  *
  * @example
  * await withLock(client, "jobs/nightly", async ({ isOwner, signal }) => {
@@ -239,12 +244,12 @@ export async function withLock<T>(
 }
 
 /**
- * Runs `fn` while this process leads an election, and returns the result of `fn`. One process leads at a time, and the
- * others wait.
+ * Leader election: runs `fn` while this process is the leader, and returns the result of `fn`. One process is the
+ * leader at a time, and the others wait.
  *
- * If the leadership is lost, its `signal` aborts. Once `fn` has ended after such a loss, this process enters the
- * election again, and `fn` runs again. The same happens if a call to the cluster fails in `fn` because no majority
- * answered in time. Any other error of `fn` ends this call, and the next process leads. Also throws the errors of
+ * If the leadership is lost, its `signal` aborts. Once `fn` has finished after such a loss, this process campaigns
+ * again, and `fn` runs again. The same happens if a call to the cluster fails in `fn` because no quorum responded in
+ * time. Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the errors of
  * `takeLock`. Their outcome is "unknown" if `fn` has run before.
  *
  * @example
@@ -277,16 +282,16 @@ export async function lead<T>(
     leadership.session.hasJob = true;
     try {
       const result = await fn(leadership);
-      // If no member answers, the leadership ends with its lease.
+      // If no member responds, the leadership expires with its lease.
       await leadership.release().catch(() => {});
-      // `fn` has finished as the leader, so it must not run again. After a loss, it may have stopped halfway.
+      // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
       if (leadership.isReleased && !leadership.isLost) return result;
     } catch (error) {
       if (signal?.aborted === true) throw error;
       const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
       const mayRunAgain = (isLost && !leadership.isReleased) || isTemporary(error, client);
       if (!mayRunAgain) throw error;
-      // `fn` may need another session that is lost for good. Then it fails again at once.
+      // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
       await outages.pause(LOST_PAUSE_MS);
     }
   }

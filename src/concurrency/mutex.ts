@@ -12,15 +12,15 @@ import { Standing } from "./contender.ts";
 import { type Session, sessionShape } from "./session.ts";
 
 /**
- * One lock, by name. Sessions wait for it in a queue, and the first session holds it. If the holder dies or is cut off,
- * it loses the lock when its session ends.
+ * A distributed lock, identified by its name. Sessions wait for it in a FIFO queue, and the first session holds it. If
+ * the holder crashes or is partitioned from the cluster, it loses the lock when its session expires.
  *
  * The session is the holder. Several `Mutex` objects of one session may hold the lock together, as in etcd, and the
- * last `unlock` frees it. If two tasks of one process must exclude each other, give each its own session.
+ * last `unlock` releases it. If two tasks of one process need mutual exclusion, give each its own session.
  *
- * **After a pause, a holder may not know yet that it has lost the lock.** To keep its late writes out, put them in a
- * transaction with the condition `isOwner()`. Other systems can check `token`: each holder has a higher token than all
- * holders before.
+ * **After a process pause, a holder may not know yet that it has lost the lock.** To fence off its late writes, put
+ * them in a transaction with the condition `isOwner()`. Other systems can check the fencing token, `token`: each holder
+ * has a higher token than all earlier holders.
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });
@@ -33,7 +33,7 @@ import { type Session, sessionShape } from "./session.ts";
  * }
  */
 export class Mutex extends Printable {
-  /** The session. When it ends, the lock is free. */
+  /** The holder's session. The lock is released when the session expires or is closed. */
   readonly session: Session;
   /**
    * The key in the queue: `<name>/<lease in hexadecimal>`. Its value names the process and its host, such as
@@ -42,7 +42,7 @@ export class Mutex extends Printable {
   readonly key: Uint8Array;
   readonly #standing: Standing;
 
-  /** Writes nothing yet: `lock()` takes the lock. Throws `INVALID_REQUEST` if the name is empty. */
+  /** Writes nothing yet: `lock()` acquires the lock. Throws `INVALID_REQUEST` if the name is empty. */
   constructor(session: Session, name: string | Uint8Array) {
     super();
     check(sessionShape, session, "session");
@@ -51,20 +51,23 @@ export class Mutex extends Printable {
     this.key = this.#standing.queueKey.key;
   }
 
-  /** The fencing token: the create revision of `key`. `undefined` before `lock()` and after `unlock()`. `signal` shows a loss. */
+  /**
+   * The fencing token: the create revision of `key`. `undefined` before `lock()` and after `unlock()`. Use `signal` to
+   * detect a lost lock.
+   */
   get token(): Revision | undefined {
     return this.#standing.token;
   }
 
-  /** The header of the answer that showed that this session has the lock. */
+  /** The header of the response that confirmed that this session holds the lock. */
   get header(): ResponseHeader | undefined {
     return this.#standing.header;
   }
 
   /**
-   * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` begins, and with `SESSION_LOST`
-   * when the session ends or somebody deletes `key`. `Held.signal` says how soon. Each new acquisition has a new signal, so
-   * read it after `lock()`. While the lock is not held, the signal is aborted.
+   * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` starts, and with
+   * `SESSION_LOST` when the session ends or another client deletes `key`. `Held.signal` says how soon. Each new
+   * acquisition has a new signal, so read it after `lock()`. While the lock is not held, the signal is aborted.
    */
   get signal(): AbortSignal {
     return this.#standing.signal;
@@ -76,28 +79,31 @@ export class Mutex extends Printable {
   }
 
   /**
-   * Waits for the lock. Lost connections and new leaders do not end the wait.
+   * Acquires the lock, and waits while another session holds it. The wait survives lost connections and leader changes.
    *
-   * Throws `SESSION_LOST` if the session ends during the wait. Throws `LOCK_RELEASED` if somebody deletes `key`. You
-   * can lock again then, because the session still lives. Throws `CANCELLED` if `signal` aborts, and
-   * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. Throws `INVALID_REQUEST` if a key below
-   * `<name>/` is on no lease, because such a key is data and not a lock, or if it belongs to a lock `<name>/<more>`.
+   * Throws `SESSION_LOST` if the session expires or is closed during the wait. Throws `LOCK_RELEASED` if another client
+   * deletes `key`. The session is then still alive, so you can lock again. Throws `CANCELLED` if `signal` aborts, and
+   * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. Throws `INVALID_REQUEST` if a key under
+   * `<name>/` has no lease, because such a key is data and not a lock, or if it belongs to a lock `<name>/<more>`.
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
     await this.#enter(options, "take");
   }
 
-  /** Takes the lock if it is free. Returns whether this session has the lock now. Throws the same errors as `lock`. */
+  /**
+   * Acquires the lock only if it is free. Returns whether this session now holds the lock. Throws the same errors as
+   * `lock`.
+   */
   async tryLock(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
     return this.#enter(options, "tryTake");
   }
 
   /**
-   * Releases the lock, and returns whether it was still held. Throws `LOCK_RELEASED` if this `Mutex` has not taken the
-   * lock. Also throws the errors of a write. Without an answer, throws `DEADLINE_EXCEEDED` after `timeoutMs`, by
-   * default 5 seconds. The lock is then released as soon as a member can be reached. Call `unlock` again to wait for
+   * Releases the lock, and returns whether it was still held. Throws `LOCK_RELEASED` if this `Mutex` has not acquired
+   * the lock. Also throws the errors of a write. Without a response, throws `DEADLINE_EXCEEDED` after `timeoutMs`, by
+   * default 5 seconds. The lock is then released as soon as a member is reachable. Call `unlock` again to wait for
    * that.
    */
   async unlock(options: WaitOptions = {}): Promise<boolean> {
@@ -109,8 +115,8 @@ export class Mutex extends Printable {
   }
 
   /**
-   * A condition for `txn().if()` that is true while this session holds the lock. Throws `LOCK_RELEASED` if this `Mutex`
-   * has not taken the lock.
+   * Returns a condition for `txn().if()` that is true while this session holds the lock. Throws `LOCK_RELEASED` if this
+   * `Mutex` has not acquired the lock.
    */
   isOwner(): Compare {
     const { token } = this;

@@ -6,21 +6,21 @@ import type { Timer } from "../platform/clock.ts";
 import { followKey } from "./follow-key.ts";
 import type { Session } from "./session.ts";
 
-/** A response that showed the holder's key. */
+/** A response that confirmed the holder's key. */
 export interface Confirmation {
   readonly revision: number;
-  /** When the request was sent, in milliseconds of the client's monotonic clock. */
+  /** When the request was sent, in milliseconds on the client's monotonic clock. */
   readonly sentAt: number;
 }
 
 /**
- * The time from acquiring a lock or a leadership until it is released or lost. It is lost when the session ends, when
- * the key is deleted, and when no read has confirmed the key for a whole TTL.
+ * The period from acquiring a lock or a leadership until it is released or lost. It is lost when the session ends, when
+ * the key is deleted, or when no read has confirmed the key for a whole TTL.
  */
 export class Ownership {
   /** The create revision of the key. */
   readonly token: Revision;
-  /** The key is known to be deleted by somebody else. */
+  /** True once the key is known to have been deleted by another client. */
   isDeleted = false;
   readonly #session: Session;
   readonly #key: Uint8Array;
@@ -46,7 +46,7 @@ export class Ownership {
     this.#forgetSession = onceAborted(signal, () => this.end(signal.reason));
   }
 
-  /** Checks the clock too, because after a pause of this process the timers may not have run yet. */
+  /** Also checks the clock, because after a process pause the timers may not have fired yet. */
   get signal(): AbortSignal {
     const session = this.#session;
     if (!session.signal.aborted && session.client.host.clock.now() >= this.#deadline) this.#expire();

@@ -10,16 +10,16 @@ import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { clientShape } from "./call-context.ts";
 
-/** `signal` and `timeoutMs` apply to opening the session, not to its life. */
+/** `signal` and `timeoutMs` apply to opening the session, not to its lifetime. */
 export interface SessionOptions extends RequestOptions {
   /**
-   * If the process dies or is cut off, the session ends after this many seconds. Default 60, as in etcd. The server
-   * raises a TTL that is too short.
+   * The TTL in seconds. If the process crashes or is partitioned from the cluster, the session expires after this time.
+   * Default 60, as in etcd. The server raises a TTL that is too short.
    */
   readonly ttl?: number | undefined;
   /**
-   * Uses this lease instead of a new one. `ttl` has no effect then. Processes that use the same lock or election each
-   * need a lease of their own.
+   * Uses this lease instead of granting a new one. `ttl` then has no effect. Processes that use the same lock or
+   * election each need their own lease.
    */
   readonly lease?: LeaseId | undefined;
 }
@@ -38,12 +38,13 @@ type SessionLease = Pick<KeepAliveAnswer, "id" | "ttl" | "deadline">;
 const closing = (): StoreError => new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
 
 /**
- * A lease that is renewed until you close the session. Lost connections and new leaders do not end it. When the session
- * ends, its locks and leaderships end too, and keys that were put with `lease: session.lease` are deleted.
+ * A lease that is kept alive until you close the session. It survives lost connections and leader changes. When the
+ * session expires or is closed, its locks and leaderships are released, and keys that were put with `lease:
+ * session.lease` are deleted.
  *
- * A process that was suspended or cut off for longer than the TTL has lost its session. When the process continues,
- * `signal` aborts in the first turn of the event loop, and `assertHeld()` throws even before that. To keep late writes
- * out, put them in a transaction with the condition of the `Mutex` or `Election`.
+ * A process that was paused or partitioned from the cluster for longer than the TTL has lost its session. When the
+ * process resumes, `signal` aborts in the first iteration of the event loop, and `assertHeld()` throws even before
+ * that. To fence off late writes, put them in a transaction with the condition of the `Mutex` or `Election`.
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });
@@ -53,18 +54,18 @@ const closing = (): StoreError => new StoreError("CANCELLED", { message: "quorat
 export class Session implements AsyncDisposable {
   /** The client that the session was opened with. */
   readonly client: ClientView;
-  /** The lease. Keys that are put on it are deleted when the lease ends. */
+  /** The session's lease. Keys attached to it are deleted when it expires or is revoked. */
   readonly lease: LeaseId;
-  /** Time to live in seconds, as the server granted it. */
+  /** The time to live in seconds, as granted by the server. */
   readonly ttl: number;
   /**
-   * The value of the keys of this session's locks. It tells people who holds a lock.
+   * The value stored in this session's lock keys. It shows operators which process holds a lock.
    *
    * @internal
    */
   readonly holder: string;
   /**
-   * A function of the application runs under this session, and the session is closed when the function ends.
+   * True if an application function runs under this session. The session is closed when the function finishes.
    *
    * @internal
    */
@@ -75,7 +76,7 @@ export class Session implements AsyncDisposable {
   readonly #unregister: () => void;
   readonly #closed = deferred<void>();
   #closing: Promise<void> | undefined;
-  /** False for a lease that the caller gave, and after `orphan()`: such a lease is meant to outlive the client. */
+  /** False for a lease that the caller passed in, and after `orphan()`: such a lease is meant to outlive the client. */
   #endsWithClient: boolean;
 
   private constructor(client: ClientView, { id: lease, ttl, deadline }: SessionLease, isGranted: boolean) {
@@ -84,7 +85,7 @@ export class Session implements AsyncDisposable {
     this.client = client;
     this.lease = lease;
     this.ttl = ttl;
-    // Another session may have the same lease. After a lost answer, the value shows whose key is in the queue.
+    // Another session may have the same lease. After a lost response, the value shows whose key is in the queue.
     this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
     this.#endsWithClient = isGranted;
     this.#unregister = sessions.add({
@@ -99,8 +100,9 @@ export class Session implements AsyncDisposable {
   }
 
   /**
-   * Grants a lease, or uses the one given, and begins to renew it. Throws `INVALID_REQUEST` if the TTL is not a whole
-   * number of seconds above 0, `LEASE_TTL_TOO_LARGE`, `LEASE_NOT_FOUND` for the lease given, and the errors of a write.
+   * Grants a lease, or uses the given one, and starts keeping it alive. Throws `INVALID_REQUEST` if the TTL is not a
+   * positive integer, `LEASE_TTL_TOO_LARGE`, `LEASE_NOT_FOUND` if the given lease does not exist, and the errors of a
+   * write.
    */
   static async open(client: ClientView, options: SessionOptions = {}): Promise<Session> {
     check(clientShape, client, "client");
@@ -122,38 +124,35 @@ export class Session implements AsyncDisposable {
     return jsonOf({ lease: this.lease, ttl: this.ttl });
   }
 
-  /**
-   * Aborts when the session has ended, whether it was lost or closed. The reason is a `StoreError` with the code
-   * `SESSION_LOST`.
-   */
+  /** Aborts when the session is lost or closed. The reason is a `StoreError` with the code `SESSION_LOST`. */
   get signal(): AbortSignal {
     this.#look();
     return this.#abort.signal;
   }
 
-  /** The session lives at least until this time, in milliseconds of the client's monotonic clock. */
+  /** The session is guaranteed to live until this time, in milliseconds on the client's monotonic clock. */
   get deadline(): number {
     return this.#keepAlive.deadline ?? 0;
   }
 
   /**
-   * Throws `SESSION_LOST` if the session may have ended. It only looks at the clock, so it is cheap: call it right
-   * before work that relies on the session.
+   * Throws `SESSION_LOST` if the session may have expired, or is closed. It only checks the clock, so it is cheap: call
+   * it right before work that relies on the session.
    */
   assertHeld(): void {
     this.#look();
     if (this.#abort.signal.aborted) throw forCaller(this.#abort.signal.reason);
   }
 
-  /** Stops renewing the lease, but does not revoke it. Keys on the lease live on for up to one TTL. */
+  /** Stops renewing the lease, but does not revoke it. Its keys remain for up to one TTL. */
   orphan(): void {
     this.#endsWithClient = false;
     this.#end(this.#lost("quorate: the session is orphaned"));
   }
 
   /**
-   * Ends the lease and deletes its keys, all in one revision. If no member can be reached, rejects, and the lease ends
-   * by itself within one TTL. If the lease has ended already, resolves. Safe to call twice.
+   * Revokes the lease and deletes its keys, all in one revision. If no member is reachable, this rejects, and the lease
+   * expires by itself within one TTL. If the lease is already gone, this resolves. Safe to call twice.
    */
   close(): Promise<void> {
     this.#closing ??= this.#close();
@@ -166,7 +165,8 @@ export class Session implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    // The lease ends by itself, and Docker kills a program ten seconds after SIGTERM. So do not wait long for an answer.
+    // The lease expires by itself, and Docker kills a process ten seconds after SIGTERM. So do not wait long for a
+    // response.
     const timeoutMs = Math.min(this.ttl * 1000, this.#abort.signal.aborted ? 2_000 : 5_000);
     this.#end(this.#lost("quorate: the session is closed"));
     try {
@@ -179,7 +179,7 @@ export class Session implements AsyncDisposable {
     }
   }
 
-  /** Compares the deadline with the clock, because after a pause of this process the timers may not have run yet. */
+  /** Compares the deadline with the clock, because after a process pause the timers may not have fired yet. */
   #look(): void {
     if (this.client.host.clock.now() >= this.deadline) this.#lose(undefined);
   }

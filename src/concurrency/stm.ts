@@ -22,10 +22,10 @@ import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
 import { KeyTurn } from "./key-turns.ts";
 
 /**
- * What a successful commit guarantees:
- * - `SerializableSnapshot`: no key that was read or written has changed since the reads. All reads are of one revision.
- * - `Serializable`: no key that was read has changed since the reads. All reads are of one revision.
- * - `RepeatableReads`: no key that was read has changed since. The reads may be of different revisions.
+ * The isolation level: what a successful commit guarantees.
+ * - `SerializableSnapshot`: no key that was read or written has changed since the reads. All reads are at one revision.
+ * - `Serializable`: no key that was read has changed since the reads. All reads are at one revision.
+ * - `RepeatableReads`: no key that was read has changed since. The reads may be at different revisions.
  * - `ReadCommitted`: nothing. Keys may have changed after they were read.
  */
 export type Isolation = "SerializableSnapshot" | "Serializable" | "RepeatableReads" | "ReadCommitted";
@@ -42,7 +42,10 @@ export interface StmOptions extends WaitOptions {
   readonly isolation?: Isolation | undefined;
   /** Keys to read in one round trip before the function runs. */
   readonly prefetch?: readonly (string | Uint8Array)[] | undefined;
-  /** How often the function may run. Then the call fails with `TOO_MANY_CONFLICTS`. Default 50. */
+  /**
+   * The maximum number of times that the function runs. After that, the call fails with `TOO_MANY_CONFLICTS`. Default
+   * 50.
+   */
   readonly maxAttempts?: number | undefined;
 }
 
@@ -50,25 +53,25 @@ const OPTIONS: Shape<StmOptions> = object({ ...CALL, isolation, prefetch: listOf
 
 const MAX_ATTEMPTS = 50;
 const BACKOFF_MAX_MS = 500;
-/** A turn lasts this long, plus twice the time of the first run. */
+/** A turn expires after this time, plus twice the duration of the first run. */
 const TURN_MS = 1_000;
-/** A failed commit reads the keys again only if their values are this small together, because members keep its result. */
+/** A failed commit rereads the keys only if their values total at most this size, because members cache its result. */
 const REREAD_BYTES_MAX = 64 << 10;
 
 /**
- * The function that `stm` runs reads and writes keys with this object. `get` also returns values that the function
- * itself has written before the call. Reads may overlap, for example in `Promise.all`.
+ * The transaction object through which the function of an `stm` reads and writes keys. `get` sees the function's own
+ * earlier writes. Reads may run concurrently, for example in `Promise.all`.
  */
 export interface Stm {
   /** The value, or `undefined` if the key does not exist. */
   get(key: string | Uint8Array): Promise<Uint8Array | undefined>;
-  /** The value as text. */
+  /** The value as a string. */
   getText(key: string | Uint8Array): Promise<string | undefined>;
   /** The `modRevision` of the key, or 0 if it does not exist. */
   revision(key: string | Uint8Array): Promise<number>;
-  /** Writes the key at the commit. The options are those of `op.put`. */
+  /** Writes the key on commit. The options are those of `op.put`. */
   put(key: string | Uint8Array, value: string | Uint8Array, options?: Parameters<typeof op.put>[2]): void;
-  /** Deletes the key at the commit. */
+  /** Deletes the key on commit. */
   delete(key: string | Uint8Array): void;
 }
 
@@ -78,22 +81,23 @@ export interface StmResult<T> {
   readonly header: ResponseHeader;
   /** The function's result in the run that was committed. */
   readonly result: T;
-  /** How often the function ran. */
+  /** How many times the function ran. */
   readonly attempts: number;
 }
 
 /**
- * Runs `apply`, and commits everything that it wrote in one transaction. If another client has changed something
- * meanwhile, nothing is written and `apply` runs again, after a short random backoff. Calls of one client that write the
- * same keys take turns instead.
+ * Software transactional memory (STM), with optimistic concurrency. Runs `apply`, and commits all its writes in one
+ * transaction. If another client has made a conflicting change in the meantime, nothing is written, and `apply` runs
+ * again after a short random backoff. Calls of one client that write the same keys are serialized instead.
  *
- * `apply` may run many times, so it must change things only through its `Stm`. If it throws, nothing is written and
- * `stm` rejects with its error. A call may never commit if others write its keys more often than it can read and commit
- * them: after `maxAttempts` runs, `stm` throws `TOO_MANY_CONFLICTS`, and nothing is written. Use a lock for such keys.
+ * `apply` may run many times, so it must have no side effects except through its `Stm`. If it throws, nothing is
+ * written, and `stm` rejects with its error. A call may starve if others write its keys faster than it can read and
+ * commit them: after `maxAttempts` runs, `stm` throws `TOO_MANY_CONFLICTS`, and nothing is written. Use a lock for such
+ * keys.
  *
- * `apply` may use 128 different keys, and may both read and write each of them. With more, `stm` throws `TOO_MANY_OPS`.
- * It also throws the other errors of a transaction. `timeoutMs` covers all attempts, but does not interrupt `apply`.
- * After an error with outcome "unknown", the commit may have happened.
+ * `apply` may use up to 128 distinct keys, and may both read and write each of them. With more, `stm` throws
+ * `TOO_MANY_OPS`. It also throws the other errors of a transaction. `timeoutMs` covers all attempts, but does not
+ * interrupt `apply`. After an error with the outcome "unknown", the commit may have been applied.
  *
  * @example
  * await stm(client, async (tx) => {
@@ -149,7 +153,7 @@ export async function stm<T>(
         }
         const committed = await attempt.commit().catch((error: unknown) => throwCommitError(error, bounds));
         if (committed.succeeded) return { header: committed.header, result: run.result, attempts };
-        // The first retry starts at once, with the keys that the failed commit has read.
+        // The first retry starts immediately, with the keys that the failed commit has read.
         if (conflicts === 0) known = committed.read;
       }
       turn?.[Symbol.dispose]();
@@ -182,22 +186,22 @@ function tooManyConflicts(attempts: number): StoreError {
 
 type Reads = ReadonlyMap<string, GetOpResult>;
 
-/** One run of the function. Its calls may overlap, and may still be in flight when it ends. */
+/** One run of the function. Its calls may overlap, and may still be in flight when it returns. */
 class Attempt implements Stm {
   readonly #client: ClientView;
   readonly #isolation: Isolation;
-  /** All reads must be of one revision. */
+  /** Whether all reads must be at one revision. */
   readonly #isSnapshot: boolean;
   readonly #call: RequestOptions;
-  /** When the last commit failed, it read its keys again. This attempt uses these results if it reads the same keys. */
+  /** The keys that the last failed commit reread. This attempt reuses these results if it reads the same keys. */
   readonly #known: Reads;
-  /** The reads that have begun. Each key is read once, so that the function never sees two versions of it. */
+  /** The reads that have started. Each key is read once, so that the function never sees two versions of it. */
   readonly #reading = new Map<string, Promise<void>>();
   readonly #reads = new Map<string, GetOpResult>();
   readonly #writes = new Map<string, PutRequest | DeleteRangeRequest>();
   /** The revision of the snapshot. The first read sets it. */
   #revision: number | undefined;
-  /** Settles when the read that sets `#revision` is over. */
+  /** Settles when the read that sets `#revision` completes. */
   #pinning: Promise<unknown> | undefined;
   #isCompacted = false;
   #isOver = false;
@@ -210,7 +214,7 @@ class Attempt implements Stm {
     this.#known = known;
   }
 
-  /** Returns undefined if the snapshot was compacted meanwhile, even if the function has caught that error. */
+  /** Returns undefined if the snapshot was compacted in the meantime, even if the function caught that error. */
   async run<T>(prefetch: readonly string[], apply: (tx: Stm) => Promise<T> | T): Promise<{ result: T } | undefined> {
     try {
       if (prefetch.length > 0) await this.#begin(prefetch);
@@ -242,7 +246,7 @@ class Attempt implements Stm {
     const written = this.#writes.get(name);
     if (written?.kind === "deleteRange") return undefined;
     const value = written === undefined || written.ignoreValue ? (await this.#read(name))?.value : written.value;
-    // The function may change these bytes, and then read the key again.
+    // Return a copy: the function may modify these bytes, and then read the key again.
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
@@ -286,7 +290,7 @@ class Attempt implements Stm {
 
   async #load(names: readonly string[]): Promise<void> {
     if (!this.#isSnapshot) return this.#keep(names, await this.#fetch(names, { serializable: true }));
-    // Only the response of the first read says which revision the others must read. If it fails, the next read is first.
+    // The response to the first read pins the revision for the others. If it fails, the next read takes its place.
     while (this.#pinning !== undefined) await this.#pinning;
     // The failed commit has read all its keys at one revision. Use these results, unless this attempt already reads at
     // another revision.
@@ -331,7 +335,10 @@ class Attempt implements Stm {
     this.#revision ??= results[0]!.revision;
   }
 
-  /** Writes everything, unless another client has made a conflicting change. Then reads the keys for a new attempt. */
+  /**
+   * Commits all writes, unless another client has made a conflicting change. In that case, rereads the keys for the
+   * next attempt.
+   */
   async commit(): Promise<
     { readonly succeeded: true; readonly header: ResponseHeader } | { readonly succeeded: false; readonly read: Reads }
   > {

@@ -1,14 +1,14 @@
 /**
- * What may be wrong with a cluster, as a table: the limit, a sentence, what to do, and a command that helps. `quorate
- * doctor`, `quorate top`, the leader's log and the web page use this table. The alerts for Prometheus have the same
- * names and sentences, and a test compares them with the table.
+ * Health checks, as a table. Each row has a threshold, a description, the action to take, and a command that helps.
+ * `quorate doctor`, `quorate top`, the leader's log and the web UI use this table. The Prometheus alerts have the same
+ * names and descriptions, and a test compares them with the table.
  */
 import { formatId, type MemberId } from "../base/ids.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback } from "../transport/address.ts";
 import type { Figures, MemberVitals } from "./stats.ts";
 
-/** The alert for Prometheus has this name with `Quorate` before it, such as `QuorateNoLeader`. */
+/** The Prometheus alert has this name with the prefix `Quorate`, such as `QuorateNoLeader`. */
 export type FindingId =
   | "ClusterDown"
   | "NoLeader"
@@ -37,20 +37,20 @@ export type FindingId =
 
 export interface Finding {
   readonly id: FindingId;
-  /** "critical": the cluster refuses writes or soon will, or gives wrong answers. */
+  /** "critical": the cluster rejects writes or soon will, or returns wrong data. */
   readonly severity: "critical" | "warning";
-  /** The name of the member that has the problem. Absent if the whole cluster has it. */
+  /** The name of the affected member. Absent if the whole cluster is affected. */
   readonly member?: string | undefined;
   /** One sentence without a full stop. */
   readonly text: string;
   readonly action: string;
   /** A command that helps. Some of its names and addresses are examples. */
   readonly command: string;
-  /** Run the command on the machine of this member. Absent: run it anywhere. */
+  /** Run the command on this member's machine. If absent, run it anywhere. */
   readonly on?: string | undefined;
 }
 
-/** A member that has answered. */
+/** A member that has responded. */
 interface Answering extends MemberVitals {
   readonly now: Figures;
 }
@@ -66,18 +66,18 @@ interface Case {
   readonly command: string;
   /** The command must run on the member's machine. */
   readonly isThere?: boolean;
-  /** The texts that replace other placeholders in the sentence, such as `{other}`. */
+  /** Values for other placeholders in the description, such as `{other}`. */
   readonly words?: Readonly<Record<string, string>>;
 }
 
 export interface Row {
   readonly severity: Finding["severity"];
-  /** The limit, in the unit of the alert's expression in Prometheus. */
+  /** The threshold, in the unit of the Prometheus alert's expression. */
   readonly limit: number;
   /** `{member}` and `{cluster}` are replaced by names. */
   readonly text: string;
   readonly action: string;
-  /** The metrics do not show this problem, so there is no alert for it. */
+  /** The metrics do not show this issue, so it has no alert. */
   readonly isUnseen?: true;
   readonly find: (cluster: Cluster, limit: number) => readonly Case[];
 }
@@ -87,7 +87,7 @@ const PID = "$(systemctl show -P MainPID quorate)";
 const START = "systemctl start quorate";
 const RESTART = "systemctl restart quorate";
 
-/** Makes a `find` that returns one case for each answering member for which `is` returns true. */
+/** Builds a `find` that returns one case for each responding member for which `is` returns true. */
 function each(
   is: (now: Figures, limit: number) => boolean,
   command: string | ((member: Answering, cluster: Cluster) => string),
@@ -107,7 +107,7 @@ function once(is: boolean, command: string, rest: Omit<Case, "command"> = {}): r
   return is ? [{ command, ...rest }] : [];
 }
 
-/** The worst first. */
+/** Ordered by severity, worst first. */
 export const FINDINGS: Readonly<Record<FindingId, Row>> = {
   ClusterDown: {
     severity: "critical",
@@ -123,7 +123,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     action:
       "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone",
     find: ({ all, answering }) => {
-      // A leader without a majority stops to lead only after a moment. But it cannot commit a write any more.
+      // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
       const isLost = 2 * voters.filter(({ now }) => now !== undefined).length <= voters.length;
       return once(answering.length > 0 && (isLost || answering.every(({ now }) => now.isLeaderless === 1)), START);
@@ -137,11 +137,11 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
     find: ({ answering }) =>
       answering.flatMap((member) => {
-        // A learner has no vote here either.
+        // As in Raft, learners have no vote.
         const voters = answering.filter((one) => !one.member.isLearner);
         const peers = voters.filter(({ now }) => isSame(now, member.now) !== undefined);
         const others = peers.filter(({ now }) => isSame(now, member.now) === false);
-        // The majority is right. If there is none, the leader is.
+        // The majority's hash counts as correct. The leader breaks a tie.
         const isWrong = 2 * others.length - peers.length + (member.now.isLeader === 1 ? 0 : 0.5) > 0;
         return once(others.length > 0 && isWrong, `quorate member replace ${nameOf(member)}`, { member });
       }),
@@ -218,8 +218,8 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0.1,
     text: "log writes take more than 100 ms at {member}",
     action: "Give the member a faster disk, or one that it shares with nobody.",
-    // On a busy machine, a write takes longer than the disk needs: it waits for a processor in its own thread, and then
-    // for the event loop. So subtract both waits.
+    // On a busy machine, the measured latency includes more than the disk: the I/O thread waits for a CPU, and then the
+    // result waits for the event loop. So subtract both delays.
     find: each((now, limit) => now.slowFsyncsUs - 2 * now.slowLoopUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
   },
   SlowWrites: {
@@ -242,8 +242,8 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 5_000,
     text: "{member} is more than 5,000 revisions behind",
     action: "Look at its disk, its processor time and its network.",
-    // The members do not answer at the same moment, so a small delay looks like many revisions. Only report a member
-    // that also lacks what another member had a minute ago.
+    // Members do not respond at the same instant, so a small delay can look like many revisions. Report a member only
+    // if it is also behind the revision that another member had a minute ago.
     find: (cluster, limit) => {
       const minuteAgo = Math.max(0, ...cluster.answering.map(({ now }) => now.revisionMinuteAgo));
       const isBehind = ({ revision }: Figures): boolean => revision < minuteAgo && cluster.revision - revision > limit;
@@ -292,7 +292,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "nobody has saved a backup of {cluster} for a day",
     action:
       "Run `systemctl status quorate-backup` to see why. If the cluster has users, the backup needs one with the role root.",
-    // Members forget earlier backups when they restart, and some clusters need none. So only report that backups have
+    // Members forget earlier backups when they restart, and some clusters need none. So report only that backups have
     // stopped.
     find: ({ answering }, limit) => {
       const last = Math.max(0, ...answering.map(({ now }) => now.lastBackupAt ?? 0));
@@ -339,7 +339,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
       answering.flatMap((member) =>
         member.peers.flatMap(({ id, isConnected }) => {
           const other = answering.find((one) => one.member.id === id);
-          // Both members miss this connection. Report it for one of them.
+          // Both members lack this connection. Report it once.
           if (isConnected || other === undefined || member.member.id > id) return [];
           const { hostname, port } = addressOf(other.member.peerUrls[0]);
           return [{ member, isThere: true, command: `nc -vz ${hostname} ${port}`, words: { other: nameOf(other) } }];
@@ -374,7 +374,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     action: "Finish the upgrade, one member after the other.",
     isUnseen: true,
     find: ({ answering }) => {
-      // Of two builds of one release, the newer one belongs to the member that was started last.
+      // If two builds have the same release, the member that started last has the newer one.
       const byBuild = (a: Answering, b: Answering): number =>
         byRelease(a.version, b.version) || a.now.startedAt - b.now.startedAt;
       const newest = [...answering].sort(byBuild).at(-1)?.version ?? "";
@@ -389,9 +389,9 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
 };
 
 /**
- * Returns what is wrong, the worst first, or an empty list if all is well. `members` is the answer of
- * `client.vitals()`. If no member has answered, `members` is empty, and `asked` has the hosts that the caller has
- * tried.
+ * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
+ * result of `client.vitals()`. If no member has responded, `members` is empty, and `asked` lists the hosts that the
+ * caller tried.
  */
 export function findings(members: readonly MemberVitals[], asked: readonly string[] = []): Finding[] {
   const answering = members.filter((one): one is Answering => one.now !== undefined);
@@ -413,8 +413,8 @@ export function findings(members: readonly MemberVitals[], asked: readonly strin
 }
 
 /**
- * Finds a quorum of `voters` with one state hash, and says whether member `id` has the same. Undefined if there is no
- * such quorum, or if the member's hash cannot be compared with it.
+ * Finds a quorum of `voters` that share a state hash, and reports whether member `id` has it too. Undefined if there is
+ * no such quorum, or if the member's hash cannot be compared with it.
  */
 export function agreeingQuorum(
   id: MemberId,
@@ -434,15 +434,15 @@ export function agreeingQuorum(
   return undefined;
 }
 
-/** Whether two members have the same state. Undefined if they have no hash of the same entry. */
+/** Whether two members have the same state. Undefined if they have no hash at the same index. */
 function isSame(one: Partial<Figures>, other: Partial<Figures>): boolean | undefined {
   const compare = (index: "appliedIndex" | "markedIndex", hash: "stateHash" | "markedHash"): boolean | undefined =>
-    // A member of another release may not report these figures. 0 means that the member has no hash yet.
+    // A member of another release may not report these stats. 0 means that the member has no hash yet.
     one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
   return compare("appliedIndex", "stateHash") ?? compare("markedIndex", "markedHash");
 }
 
-/** `quorate cluster` runs the members of a cluster on one machine, and systemd does not know them. */
+/** `quorate cluster` runs all members on one machine, without systemd. */
 function withoutSystemd(command: string, name: string | undefined, answering: readonly Answering[]): string {
   if (command === START) {
     if (answering.length === 0) return "quorate cluster";
@@ -453,7 +453,7 @@ function withoutSystemd(command: string, name: string | undefined, answering: re
   return typed(first.includes("systemctl") ? "quorate top" : first, answering);
 }
 
-/** The members know how people type `quorate` on their machine. */
+/** Replaces `quorate` with the command by which it is invoked on the members' machine. */
 function typed(command: string, answering: readonly Answering[]): string {
   const own = answering.find(({ ownCommand }) => ownCommand !== undefined)?.ownCommand ?? "quorate";
   return command.replace(/^quorate\b/, own);
@@ -464,7 +464,7 @@ function isAbove(used: number, most: number, part: number): boolean {
   return most > 0 && used / most > part;
 }
 
-/** A member that was added and never ran has no name. */
+/** A member that was added but never started has no name. */
 function nameOf({ member }: MemberVitals): string {
   return member.name || (member.peerUrls[0] ?? formatId(member.id));
 }

@@ -1,127 +1,129 @@
 /**
- * The figures of a member. All are whole numbers, so that they take little space on the wire, and in the memory of the
- * member, which keeps an hour of them. `/metrics` has the same numbers under Prometheus' names.
+ * The stats of a member. All are integers, so that they are compact on the wire and in the memory of the member, which
+ * keeps an hour of them. `/metrics` exposes the same numbers under Prometheus names.
  */
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { PeerVitals, StartCommand, VitalsResult } from "../protocol/responses.ts";
 
 /**
- * The figures that a member samples every ten seconds and keeps for an hour. Counters begin at 0 when the member
- * starts.
+ * The stats that a member samples every ten seconds and keeps for an hour. Counters start at 0 when the member starts.
  */
 export interface Sample {
-  /** Milliseconds since 1970, by the clock of the member's machine. */
+  /** Unix time in milliseconds, by the clock of the member's machine. */
   readonly time: number;
   /** 1 if the member knows a leader. */
   readonly hasLeader: number;
-  /** 1 if the member leads. */
+  /** 1 if the member is the leader. */
   readonly isLeader: number;
-  /** How often another member became the leader. */
+  /** The number of leader changes seen. */
   readonly leaderChanges: number;
   readonly revision: number;
-  /** Reads of keys. */
+  /** The number of range requests served. */
   readonly ranges: number;
   readonly keys: number;
   readonly leases: number;
   readonly watchers: number;
-  /** The state on the disk. */
+  /** The size of the state on disk. */
   readonly dbSizeBytes: number;
   readonly dbSizeInUseBytes: number;
-  /** Memory that the names and revisions of all keys take. */
+  /** The memory used by the key index: the names and revisions of all keys. */
   readonly keyBytes: number;
-  /** The log on the disk. */
+  /** The size of the WAL on disk. */
   readonly walSizeBytes: number;
-  /** Writes that wait until they are applied. */
+  /** Proposals that are waiting to be applied. */
   readonly proposalsPending: number;
-  /** 99 of 100 writes took at most this many microseconds, in the last ten seconds. 0 if there were none. */
+  /** The p99 write latency over the last ten seconds, in microseconds. 0 if there were no writes. */
   readonly writeP99Us: number;
-  /** 99 of 100 writes of the log to the disk took at most this many microseconds, in the last ten seconds. */
+  /** The p99 WAL fsync latency over the last ten seconds, in microseconds. */
   readonly fsyncP99Us: number;
-  /** 99 of 100 delays of the event loop were at most this many microseconds, in the last ten seconds. */
+  /** The p99 event loop delay over the last ten seconds, in microseconds. */
   readonly loopDelayP99Us: number;
-  /** Processor time of the member's process, in milliseconds. */
+  /** The CPU time of the member's process, in milliseconds. */
   readonly cpuMs: number;
-  /** Memory of the member's process. */
+  /** The resident memory of the member's process. */
   readonly memoryBytes: number;
-  /** Open files and sockets of the member's process. */
+  /** The open file descriptors (files and sockets) of the member's process. */
   readonly openFiles: number;
-  /** Renewals of leases that this member answered as the leader. */
+  /** Lease renewals that this member served as the leader. */
   readonly leasesRenewed: number;
-  /** Renewals of this member's clients that failed, or came too late. */
+  /** Lease renewals from this member's clients that failed or came too late. */
   readonly leaseRenewalsFailed: number;
-  /** Other members with a connection to this one. */
+  /** The number of connected peers. */
   readonly peersConnected: number;
-  /** Writes of the log that took longer than an election timeout. */
+  /** WAL writes that took longer than an election timeout. */
   readonly slowDisk: number;
 }
 
 /**
- * Figures that a member computes from several samples, so that a single slow write or a short election is not reported
- * as a problem.
+ * Stats that a member derives from several samples, so that a single slow write or a short election is not reported as
+ * a problem.
  */
 export interface Trends {
-  /** How often another member became the leader, in the last hour. */
+  /** The number of leader changes in the last hour. */
   readonly leaderChangesInHour: number;
   /** The revision a minute ago; 0 if the member was not running yet. */
   readonly revisionMinuteAgo: number;
   /**
    * The median of `writeP99Us` over the samples of the last five minutes that had writes. 0 if there are fewer than six
-   * of them.
+   * such samples.
    */
   readonly slowWritesUs: number;
   /** The median of `fsyncP99Us`, computed like `slowWritesUs`. */
   readonly slowFsyncsUs: number;
   /** The median of `loopDelayP99Us`, computed like `slowWritesUs`. */
   readonly slowLoopUs: number;
-  /** Renewals of leases in the last five minutes. */
+  /** Lease renewals in the last five minutes. */
   readonly renewedLately: number;
   /**
-   * Renewals that failed in the last five minutes. 0 if all of them failed in the same half of this time, because a
-   * single change of leaders can be the reason.
+   * Failed lease renewals in the last five minutes. 0 if all failures fall in the same half of this window, because a
+   * single leader change could explain them.
    */
   readonly renewalsFailedLately: number;
 }
 
-/** The newest figures of a member. */
+/** The current stats of a member. */
 export interface Figures extends Sample, Trends {
   readonly term: number;
-  /** The last entry of the member's log. */
+  /** The index of the last entry in the member's log. */
   readonly lastIndex: number;
-  /** The last entry that the member has applied. */
+  /** The index of the last entry that the member has applied. */
   readonly appliedIndex: number;
-  /** For how many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
+  /** How long the oldest committed entry has waited to be applied, in milliseconds. 0 if none is waiting. */
   readonly applyLagMs: number;
-  /** Members that have applied the same entry have the same number here. Otherwise their data differ. */
+  /** A hash of the state. Members with the same applied index have the same hash, unless their data has diverged. */
   readonly stateHash: number;
-  /** An entry that busy members have in common for a while, and `stateHash` after it. 0 until there is one. */
+  /**
+   * A checkpoint at which busy members can be compared: an index that they share for a while, and `stateHash` at that
+   * index. 0 until there is one.
+   */
   readonly markedIndex: number;
   readonly markedHash: number;
   readonly compactRevision: number;
-  /** The most that `dbSizeInUseBytes` may be; 0 if there is no limit. */
+  /** The limit for `dbSizeInUseBytes`; 0 if there is none. */
   readonly quotaBytes: number;
-  /** The most that `keyBytes` may be; 0 if there is no limit. */
+  /** The limit for `keyBytes`; 0 if there is none. */
   readonly keyQuotaBytes: number;
-  /** Other members whose connections to this one fall silent again and again, soon after they begin. */
+  /** The number of peers whose connections to this member repeatedly stall soon after they open. */
   readonly silentPeers: number;
   /** 1 if the member has had no leader for a few election timeouts. */
   readonly isLeaderless: number;
-  /** 1 if the member is full, so that the cluster refuses writes. */
+  /** 1 if the member is out of space, so that the cluster rejects writes. */
   readonly isFull: number;
-  /** The most open files and sockets; 0 if there is no limit. */
+  /** The limit for open file descriptors; 0 if there is none. */
   readonly filesMax: number;
   /** Free space on the disk of the data directory; 0 if unknown. */
   readonly diskFreeBytes: number;
   /** The size of this disk; 0 if unknown. */
   readonly diskBytes: number;
-  /** When the process of the member began, in milliseconds since 1970; 0 if unknown. */
+  /** When the member's process started, as Unix time in milliseconds; 0 if unknown. */
   readonly startedAt: number;
-  /** When the certificate for clients expires, in milliseconds since 1970; 0 if there is none. */
+  /** When the certificate presented to clients expires, as Unix time in milliseconds; 0 if there is none. */
   readonly clientCertificateEndsAt: number;
-  /** When the certificate for other members expires, in milliseconds since 1970; 0 if there is none. */
+  /** When the certificate presented to peers expires, as Unix time in milliseconds; 0 if there is none. */
   readonly peerCertificateEndsAt: number;
   /**
-   * When a client last saved a snapshot of this member, in milliseconds since 1970. 0 if none did since the member
+   * When a client last saved a snapshot of this member, as Unix time in milliseconds. 0 if none has since the member
    * started.
    */
   readonly lastBackupAt: number;
@@ -130,22 +132,22 @@ export interface Figures extends Sample, Trends {
 /** One member, as `client.vitals()` reports it. */
 export interface MemberVitals {
   readonly member: Member;
-  /** Why the member did not answer. Then all fields below are empty. */
+  /** Why the member did not respond. If set, all fields below are empty. */
   readonly error?: string | undefined;
   /** The release of quorate that the member runs. */
   readonly version: string;
   /** The leader that the member follows, or itself. */
   readonly leader?: MemberId | undefined;
   /**
-   * By how many milliseconds this member's clock is ahead of the clock of the member that the client asked. Negative if
-   * it is behind.
+   * The clock skew: how many milliseconds this member's clock is ahead of the clock of the member that served the
+   * request. Negative if it is behind.
    */
   readonly clockAheadMs: number;
-  /** The newest figures. Some may be missing if the member runs an older release. */
+  /** The current stats. Some may be missing if the member runs an older release. */
   readonly now?: Figures | undefined;
-  /** The figures that the member has kept, the oldest first. */
+  /** The samples that the member has kept, oldest first. */
   readonly samples: readonly Sample[];
-  /** The other members, as this one sees them. */
+  /** The member's view of its peers. */
   readonly peers: readonly PeerVitals[];
   /** @internal */
   readonly ownCommand?: string | undefined;
@@ -157,7 +159,7 @@ export function withNames(names: readonly string[], values: readonly number[]): 
   return Object.fromEntries(values.map((value, i) => [names[i], value])) as unknown as Figures;
 }
 
-/** Gives the figures of an answer their names. */
+/** Converts the arrays of numbers in a response to objects with named fields. */
 export function named({ members }: VitalsResult): MemberVitals[] {
   return members.map(({ figures, now, samples, ...rest }) => ({
     ...rest,
@@ -166,7 +168,7 @@ export function named({ members }: VitalsResult): MemberVitals[] {
   }));
 }
 
-/** The samples of one minute: they are ten seconds apart. */
+/** The number of samples per minute: they are ten seconds apart. */
 const MINUTE = 6;
 export const FIVE_MINUTES: number = 5 * MINUTE;
 

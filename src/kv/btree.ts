@@ -1,9 +1,10 @@
 /**
- * The keys in the order of their names, for ranges: a B+ tree. A new key goes to the end of its leaf. A leaf is sorted
+ * A B+ tree that orders the keys by name, for range scans. A new key is appended to its leaf. A leaf is sorted lazily,
  * when a range reads it.
  *
- * Reading the names of other keys is slow, because they are in no CPU cache. So each node has a mark for each name: the
- * first bytes after the common prefix `shared`, as a number. Names are read only if their marks are equal.
+ * Reading the names of other keys is slow, because each read is a CPU cache miss. So each node stores an abbreviated
+ * key, a "mark", for each name: the first bytes after the common prefix `shared`, as a number. Names are read only if
+ * their marks are equal.
  *
  *    shared "/registry/pods/web-"    names "/registry/pods/web-17" "/registry/pods/web-2"    marks of "17" "2"
  */
@@ -30,12 +31,12 @@ const DIGITS = 5;
 const BASE = 257;
 
 class Leaf {
-  /** All names in the leaf begin with this. */
+  /** The common prefix of all names in the leaf. */
   shared: Uint8Array;
   readonly marks = new Float64Array(FULL);
   readonly keys = new Uint32Array(FULL);
   count = 0;
-  /** How many keys at the beginning are sorted. */
+  /** The number of leading keys that are sorted. */
   ordered = 0;
 
   constructor(shared: Uint8Array) {
@@ -73,7 +74,7 @@ class Leaf {
 }
 
 class InnerNode {
-  /** All bounds begin with this. */
+  /** The common prefix of all bounds. */
   shared: Uint8Array = EMPTY;
   marks: number[] = [];
   /** Every name in child `i` is below `bounds[i]`, and no name in child `i + 1` is. */
@@ -101,7 +102,7 @@ class InnerNode {
 
 type TreeNode = Leaf | InnerNode;
 
-/** When a full node splits, the keys from `bound` on move into this new `node`. */
+/** The result of a split: the keys from `bound` on have moved into the new `node`. */
 interface Upper {
   readonly bound: Uint8Array;
   readonly node: TreeNode;
@@ -165,7 +166,7 @@ export class KeyOrder {
   #splitLeaf(leaf: Leaf): Upper {
     const { marks, keys } = leaf;
     const last = FULL - 1;
-    // The keys came in ascending order, so more will probably follow. Leave this leaf full.
+    // The keys arrived in ascending order, so more will probably follow. Leave this leaf full.
     if (leaf.ordered === FULL) {
       const bound = this.#records.nameOf(keys[last]!);
       return { bound, node: leaf.split(last) };
@@ -179,7 +180,7 @@ export class KeyOrder {
       const bound = boundBetween(leaf.shared, marks[cut - 1]!, marks[cut]!);
       return { bound, node: leaf.split(cut) };
     }
-    // At least half of the names have the same mark. Sort by the names, and then make marks of later bytes.
+    // At least half of the names have the same mark. Sort by name, and then compute marks from later bytes.
     this.#inOrder(leaf);
     const node = leaf.split(FULL / 2);
     for (const one of [leaf, node]) {
@@ -189,7 +190,7 @@ export class KeyOrder {
     return { bound: this.#records.nameOf(node.keys[0]!), node };
   }
 
-  /** Computes all marks again, from the bytes after the common prefix, which is `common` bytes long. */
+  /** Recomputes all marks from the bytes after the common prefix, which is `common` bytes long. */
   #mark(leaf: Leaf, common: number): void {
     leaf.shared =
       leaf.shared.length < common ? this.#records.nameOf(leaf.keys[0]!, 0, common) : leaf.shared.slice(0, common);
@@ -259,7 +260,7 @@ export class KeyOrder {
   }
 }
 
-/** Cuts at the shortest bound of the middle half. So names with a long common prefix stay together. */
+/** Splits at the shortest bound of the middle half, so that names with a long common prefix stay together. */
 function splitInner(inner: InnerNode): Upper {
   const { bounds, children } = inner;
   let cut = FULL / 2;

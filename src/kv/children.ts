@@ -1,7 +1,7 @@
 /**
- * Reads the folders and keys directly below a prefix. A separator, such as "/", ends the name of a folder. The read
- * counts the keys of a folder up to `LEVEL_COUNT_MAX`, and then jumps to the next key after the folder. So a folder
- * with a million keys costs no more than one with a thousand.
+ * Lists the children of a prefix: the folders and keys directly below it. A separator, such as "/", ends the name of a
+ * folder. The scan counts the keys of a folder up to `LEVEL_COUNT_MAX`, and then seeks to the first key after the
+ * folder. So a folder with a million keys costs no more than one with a thousand.
  */
 import type { Revision } from "../base/ids.ts";
 import { endOf, folderOf, LEVEL_ENTRIES_MAX, lowOf } from "../protocol/folders.ts";
@@ -12,7 +12,7 @@ import type { LevelEntry, LevelResult } from "../protocol/responses.ts";
 import type { Store } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
-/** An answer ends after about this many bytes of names. */
+/** A response holds about this many bytes of names at most. */
 const BYTES_MAX = 1 << 20;
 
 interface Folder {

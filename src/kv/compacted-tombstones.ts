@@ -1,11 +1,12 @@
 /**
- * Remembers deleted keys whose tombstones a compaction has removed. So a watch that reconnects at a compacted revision
- * learns whether it has missed a deletion. Memory is limited, so the oldest deletions are forgotten first.
+ * Compacted tombstones: remembers the deleted keys whose tombstones a compaction has removed. This tells a watch that
+ * resumes at a compacted revision whether it has missed a deletion. Memory is limited, so the oldest deletions are
+ * evicted first.
  */
 import { holds, type Span } from "../protocol/range.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
-/** Bytes that a key takes besides its name. */
+/** The memory overhead per key, in bytes, on top of its name. */
 const OVERHEAD = 100;
 /** This many keys count as one step of the budget, because looking at a key here is cheap. */
 const KEYS_PER_STEP = 16;

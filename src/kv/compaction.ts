@@ -1,7 +1,7 @@
 /**
- * Removes the records that no read needs after a compaction (etcd-semantics 3.2, 3.3). Each member does this at its own
- * pace, and the work may stop at any point. The records of a key are removed from the oldest to the newest: if the
- * tombstone went first, a crash would bring a deleted key back.
+ * MVCC compaction: removes the records that no read needs any more (etcd-semantics 3.2, 3.3). Each member does this at
+ * its own pace, and the work may stop at any point. A key's records are removed oldest first: if the tombstone went
+ * first, a crash would resurrect a deleted key.
  */
 import { EMPTY, toByteString } from "../base/bytes.ts";
 import { following } from "../protocol/range.ts";
@@ -17,10 +17,10 @@ export class Compactor {
   /** This pass removes records up to this revision. `#next` is the first key that it has not finished. */
   #target: number;
   #next: Uint8Array = EMPTY;
-  /** How many records of the key `#next` are removed already. */
+  /** How many records of the key `#next` have been removed so far. */
   #dropped = 0;
 
-  /** `finished`: everything up to this revision was removed before; -1 if there was no compaction. */
+  /** `finished` is the revision of the last completed compaction; -1 if there was none. */
   constructor(store: Store, finished: number, onFinished: (revision: number) => void) {
     this.#store = store;
     this.finished = finished;
@@ -39,7 +39,7 @@ export class Compactor {
   step(budget: number): boolean {
     if (!this.pending) return true;
     if (this.#target <= this.finished) {
-      // Begin a new pass. Reads below the compact revision are refused, so no later read needs the records that this
+      // Start a new pass. Reads below the compact revision are rejected, so no later read needs the records that this
       // pass removes.
       this.#target = this.#store.droppable;
       if (this.#target <= this.finished) return false;
@@ -70,8 +70,8 @@ export class Compactor {
   }
 
   /**
-   * Removes the records of one key, and returns the rest of the budget. To finish the key, removes up to `PAGE` records
-   * more than the budget allows. If even more are left, stops midway, and `#dropped` stays above 0.
+   * Removes the records of one key, and returns the remaining budget. To finish the key, it may exceed the budget by up
+   * to `PAGE` records. If even more are left, it stops midway, and `#dropped` stays above 0.
    */
   #compactKey(key: number, name: Uint8Array, left: number): number {
     const { keys, records, dropped } = this.#store;

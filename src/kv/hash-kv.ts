@@ -1,4 +1,4 @@
-/** etcd's hash over the records of the store, to compare members (etcd-semantics 3.5). */
+/** HashKV: etcd's hash over the records of the store, used to compare members (etcd-semantics 3.5). */
 import { encodeUtf8, writeCounter } from "../base/bytes.ts";
 import { crc32c } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
@@ -27,7 +27,7 @@ export function hashRevision(store: Store, requested: number): number {
   return at;
 }
 
-/** Callers use this to read records in bulk before the hash needs them. */
+/** Lets callers prefetch records in bulk before the hash needs them. */
 export interface HashCursor {
   /** The next record to read. Undefined until the records are sorted. */
   next: { readonly main: number; readonly sub: number } | undefined;
@@ -61,7 +61,7 @@ export function* hashKv(
   });
   const records = yield* sortInSlices(found, (a, b) => a.main - b.main || a.sub - b.sub, budget);
   let hash = crc32c(encodeUtf8("key"));
-  // One array for all records, overwritten each time.
+  // One buffer, reused for all records.
   const tombstoneKey = recordKey(0, 0, true);
   const putKey = tombstoneKey.subarray(0, 17);
   cursor.next = records[0];
@@ -73,7 +73,7 @@ export function* hashKv(
     writeCounter(tombstoneKey, 0, main);
     writeCounter(tombstoneKey, 9, sub);
     hash = crc32c(kv.version === 0 ? tombstoneKey : putKey, hash);
-    // Joining the parts first would cost more than the hash.
+    // Concatenating the parts first would cost more than the hash.
     for (const part of partsOf(kv)) hash = crc32c(part, hash);
     budget.left -= 1;
     if (budget.left <= 0) {

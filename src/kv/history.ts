@@ -1,6 +1,6 @@
 /**
- * The newest changes in memory, within a limit of bytes. Watches that keep up read from here, slow ones from the stored
- * records.
+ * An in-memory cache of the latest changes, limited in bytes. Watches that keep up read from here. Slow watches read
+ * from the stored records.
  */
 import type { RevisionRecord } from "../base/large-record.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
@@ -17,8 +17,8 @@ type Kept = RevisionRecord;
 const isList = (kept: Kept | readonly Kept[]): kept is readonly Kept[] => Array.isArray(kept);
 
 /**
- * The changes of one revision in their order, with their sub revisions as indexes. They are decoded on demand, and stay
- * readable after the history has dropped them.
+ * The changes of one revision, indexed by sub revision. They are decoded on demand, and stay readable after the history
+ * has evicted them.
  */
 export class Changes {
   readonly length: number;
@@ -43,10 +43,10 @@ export class Changes {
   }
 }
 
-/** Replaces a dropped revision until the array is cut. */
+/** The placeholder for an evicted revision until the array is trimmed. */
 const EVICTED: readonly Kept[] = [];
 
-/** The memory that a record takes besides its own bytes (measured). */
+/** The memory overhead per record, in bytes (measured). */
 const OVERHEAD = 250;
 
 export class ChangeHistory {
@@ -116,7 +116,7 @@ export class ChangeHistory {
   #evict(): void {
     const kept = this.#revisions[this.#head]!;
     for (const record of isList(kept) ? kept : [kept]) this.bytes -= record.length + OVERHEAD;
-    // Release the bytes now, before the array is cut.
+    // Release the bytes now, before the array is trimmed.
     this.#revisions[this.#head] = EVICTED;
     this.#head += 1;
     this.first += 1;

@@ -1,11 +1,12 @@
 /**
- * The index of all keys that have a record. A hash table finds a key by its name, `KeyOrder` finds ranges.
+ * The key index: all keys that have a record. A hash table finds a key by its name, and a B+ tree (`KeyOrder`) finds
+ * ranges.
  *
- * Each key has a number. When a compaction drops a key's last record, another key may get the number. So code that
- * pauses must keep the name and find the key again. A key that exists keeps its number, so leases refer to keys by
- * number.
+ * Each key has a number. When a compaction removes a key's last record, the number may be reused for another key. So
+ * code that yields must keep the name and look the key up again. A live key keeps its number, so leases refer to keys
+ * by number.
  *
- * Nothing grows in one large step: the table gets one bucket with each new number.
+ * There is never a full rehash: the table grows by one bucket with each new number (linear hashing).
  */
 import { HalfSipHash } from "../base/half-sip-hash.ts";
 import { KeyOrder } from "./btree.ts";
@@ -17,24 +18,24 @@ export const NO_KEY = 0;
 export class KeyIndex extends KeyRecords {
   readonly #hash: HalfSipHash;
   readonly #order: KeyOrder = new KeyOrder(this);
-  /** By bucket: its first key. */
+  /** The first key of each bucket. */
   readonly #first = new Column();
-  /** By key: the next key in its bucket. By free number: the next free number. */
+  /** For a key: the next key in its bucket. For a free number: the next free number. */
   readonly #next = new Column();
   readonly #hashes = new Column();
   size: number = 0;
-  /** The highest number of a key so far. Keys are numbered from 1 on, buckets from 0 up to this number. */
+  /** The highest key number so far. Keys are numbered from 1, and buckets from 0 up to this number. */
   #numbers = 0;
   #free = NO_KEY;
 
-  /** 8 random bytes. They decide only in which bucket a key is. */
+  /** `seed` is 8 random bytes. It affects only which bucket a key is in. */
   constructor(seed: Uint8Array) {
     super();
     this.#hash = new HalfSipHash(seed);
     this.#first.set(0, NO_KEY);
   }
 
-  /** An estimate: the slabs of entries, and 32 bytes for each key in the columns and the order. */
+  /** An estimate: the slabs of entries, plus 32 bytes per key for the columns and the B+ tree. */
   get memoryBytes(): number {
     return this.bytes + 32 * this.#numbers;
   }
@@ -85,7 +86,7 @@ export class KeyIndex extends KeyRecords {
     return this.#order.page(low, high, max);
   }
 
-  /** The key exists now. */
+  /** Whether the key currently exists. */
   isLive(key: number): boolean {
     return this.versionOf(key, this.countOf(key) - 1) !== 0;
   }
@@ -113,7 +114,7 @@ export class KeyIndex extends KeyRecords {
    * The first record that a compaction at `at` keeps; `countOf(key)` if it keeps none.
    *
    *    put@5 put@6 del@7 put@9        († is a tombstone)
-   *    compact(6)  ->  6 7† 9         the newest at or below 6 still answers reads at 6
+   *    compact(6)  ->  6 7† 9         the newest at or below 6 still serves reads at 6
    *    compact(7)  ->  7† 9           a watch may still start at 7 and must see the delete (B52)
    *    compact(8)  ->  9              no watch can start at 7 any more, so the tombstone goes too
    */
@@ -124,7 +125,7 @@ export class KeyIndex extends KeyRecords {
   }
 
   #bucketOf(hash: number): number {
-    // The lowest bits of the hash name the bucket. If that bucket does not exist yet, use one bit less.
+    // The low bits of the hash select the bucket. If that bucket does not exist yet, use one bit less.
     const mask = (1 << (32 - Math.clz32(this.#numbers))) - 1;
     const bucket = hash & mask;
     return bucket <= this.#numbers ? bucket : bucket & (mask >>> 1);

@@ -1,14 +1,14 @@
 /**
- * One entry for each key, in large arrays of numbers ("slabs"). No key has an object of its own, so the garbage
- * collector has nothing to visit. A key that needs more room gets a new entry. When half of a slab is unused, its
- * other entries move to another slab, and the old slab is dropped.
+ * The memory layout of the key index: one entry per key, in large typed arrays (slabs). No key has an object of its
+ * own, so the garbage collector has nothing to trace. A key that outgrows its entry gets a new one. When half of a slab
+ * is unused, its live entries move to another slab, and the old slab is freed.
  *
  *    entry    key: 4 bytes | length of the name: 4 bytes | number of records: 4 bytes | name | records, oldest first
  *    record   main: 8 bytes | create: 8 bytes | version: 8 bytes | sub: 4 bytes | size of the stored record: 4 bytes
  *
- * The name is padded to a multiple of 4 bytes. The highest bit of `sub` is set if the key was put on a lease.
+ * The name is padded to a multiple of 4 bytes. The highest bit of `sub` is set if the key is attached to a lease.
  *
- * An entry has room for 1, 2, 4, 8 ... records.
+ * An entry has capacity for 1, 2, 4, 8 ... records.
  */
 import { fail } from "../base/assert.ts";
 
@@ -31,7 +31,7 @@ const LARGE: number = SLAB / 4;
 const NOWHERE = 0xffff_ffff;
 
 const BLOCK_BITS = 12;
-/** The low bits of a row: its place within its block. */
+/** The low bits of a row: its offset within its block. */
 const ROW: number = (1 << BLOCK_BITS) - 1;
 
 /**
@@ -58,7 +58,7 @@ interface EntrySlab {
   /** The same memory as `words`. */
   readonly bytes: Uint8Array;
   used: number;
-  /** Words of entries in use. */
+  /** The number of words in live entries. */
   live: number;
 }
 
@@ -66,7 +66,7 @@ export class KeyRecords {
   /** Where each key's entry is: slab * SLAB + word. */
   readonly #addresses = new Column();
   readonly #slabs: (EntrySlab | undefined)[] = [];
-  /** Numbers of slabs that were dropped. */
+  /** The numbers of freed slabs, for reuse. */
   readonly #vacant: number[] = [];
   /** New entries go to this slab. */
   #open: number = this.#newSlab(SLAB, 0);
@@ -115,12 +115,12 @@ export class KeyRecords {
     return this.#wide(key, record, MAIN);
   }
 
-  /** The record's place within its main revision. */
+  /** The sub revision: the record's position within its main revision. */
   subOf(key: number, record: number): number {
     return this.#word(key, record, SUB) % LEASED;
   }
 
-  /** Whether the key was put on a lease. `Store.leaseOf` says which lease. */
+  /** Whether the key is attached to a lease in this record. `Store.leaseOf` returns the lease. */
   isLeased(key: number, record: number): boolean {
     return this.#word(key, record, SUB) >= LEASED;
   }
@@ -228,7 +228,7 @@ export class KeyRecords {
     this.#release(old);
   }
 
-  /** The address of `size` words for a new entry. */
+  /** Allocates `size` words for a new entry, and returns the address. */
   #allocate(size: number): number {
     if (size > LARGE) return this.#newSlab(size, size) * SLAB;
     const full = this.#open;
@@ -237,8 +237,8 @@ export class KeyRecords {
     const address = this.#open * SLAB + slab.used;
     slab.used += size;
     slab.live += size;
-    // An open slab is never tidied, so tidy the former one now. At most half of it moves into the new slab. That fits,
-    // because this entry takes at most a quarter.
+    // The open slab is never defragmented, so defragment the previous one now. At most half of it moves into the new
+    // slab. That fits, because this entry takes at most a quarter.
     if (this.#open !== full) this.#tidy(full);
     return address;
   }
@@ -258,7 +258,7 @@ export class KeyRecords {
     this.#tidy(address >>> SLAB_BITS);
   }
 
-  /** Drops the slab if half of it is unused. */
+  /** If half of the slab is unused, moves its live entries and frees it. */
   #tidy(number: number): void {
     const slab = this.#slabs[number]!;
     if (number === this.#open || 2 * slab.live > slab.used) return;

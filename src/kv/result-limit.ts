@@ -1,27 +1,27 @@
 /**
- * Limits the size of a result. A request of a few bytes can ask for gigabytes, and every member applies those in the
- * log. So only the member whose caller waits builds the result, up to a limit.
+ * The size limit of a result. A request of a few bytes can select gigabytes, and every member applies the requests in
+ * the log. So only the member with the waiting caller builds the result, and only up to a limit.
  */
 
-/** Bytes that a key-value takes besides its key and value (measured). */
+/** The memory overhead per key-value, in bytes (measured). */
 const OVERHEAD = 500;
 
 /**
- * The most bytes of keys and values in one answer. A connection ends if more than 256 MiB wait in it
- * (`BACKLOG_BYTES_MAX`), and other answers need room too.
+ * The maximum bytes of keys and values in one response. A connection is closed if more than 256 MiB are queued on it
+ * (`BACKLOG_BYTES_MAX`), and other responses need space too.
  */
 export const ANSWER_BYTES_MAX: number = 192 << 20;
 
 export class ResultRoom {
   /**
-   * The result leaves at once, so only the bytes to send count. It can be written from the stored records, without an
-   * object for each key-value.
+   * The result is sent immediately, so only the bytes to send count. It can be encoded straight from the stored
+   * records, without an object for each key-value.
    */
   readonly isPacked: boolean;
   #left: number;
-  /** The result was larger than the limit, and is not complete. */
+  /** The result exceeded the limit, and is incomplete. */
   exceeded: boolean = false;
-  /** The memory of the result so far, and of what a sort keeps. */
+  /** The memory held by the result so far, and by sorting. */
   heldBytes: number = 0;
   readonly #limit: number;
 
@@ -38,8 +38,8 @@ export class ResultRoom {
   }
 
   /**
-   * Reserves space for one more key-value, whose key and value have so many `bytes`. Once this returns false, it returns
-   * false for all later ones too. Call it only while `wanted`.
+   * Reserves space for one more key-value, whose key and value total `bytes`. Once this returns false, it returns false
+   * for all later calls too. Call it only while `wanted`.
    */
   take(bytes: number): boolean {
     this.#left -= this.isPacked ? bytes : bytes + OVERHEAD;
@@ -49,7 +49,7 @@ export class ResultRoom {
     return false;
   }
 
-  /** Whether a sort may keep so many bytes of keys and values. If not, the result counts as too large. */
+  /** Whether a sort may hold `bytes` of keys and values. If not, the result counts as too large. */
   maySort(bytes: number): boolean {
     if (bytes <= this.#limit) return true;
     this.#left = 0;
@@ -58,8 +58,8 @@ export class ResultRoom {
   }
 }
 
-/** For a request for one key, outside of a transaction. */
+/** For a single-key request outside a transaction. */
 export const UNBOUNDED: ResultRoom = new ResultRoom(Number.POSITIVE_INFINITY, true);
 
-/** For results that nobody waits for. */
+/** For results that no caller waits for. */
 export const NOTHING: ResultRoom = new ResultRoom(0);

@@ -1,6 +1,6 @@
 /**
- * The store: every key at every revision since the last compaction. The store has the index of keys, and the
- * `RecordStore` has the values. All changes of a write become visible together, when the write ends.
+ * The MVCC store: every key at every revision since the last compaction. The store holds the key index, and the
+ * `RecordStore` holds the values. All changes of a write become visible atomically, when the write ends.
  */
 import { fail } from "../base/assert.ts";
 import { compareBytes, EMPTY, fromByteString } from "../base/bytes.ts";
@@ -47,7 +47,7 @@ export interface KeyWalker {
 
 export interface StoreState {
   readonly keys: KeyIndex;
-  /** Keys that exist now. */
+  /** The number of keys that currently exist. */
   readonly liveKeys: number;
   readonly revision: number;
   readonly compactRevision: number;
@@ -66,7 +66,7 @@ interface RankedRecord {
 /** The memory for `dropped`: enough for about 65,000 deleted keys of 30 bytes. */
 const DROPPED_BYTES = 8 << 20;
 
-/** The memory of a `RankedRecord`, or of a key-value besides its bytes. */
+/** The memory of a `RankedRecord`, or the overhead of a key-value. */
 const RANKED_BYTES = 128;
 
 /** Keys read from the index at a time. */
@@ -77,8 +77,8 @@ export class Store {
   readonly dropped: DroppedKeys;
   readonly records: RecordStore;
   /**
-   * A compaction between two slices may give a key's number to another key. So code that pauses must keep the name and
-   * look it up again.
+   * A compaction between two slices may reuse a key's number for another key. So code that yields must keep the name
+   * and look it up again.
    */
   readonly keys: KeyIndex;
   readonly #pins = new Map<number, number>();
@@ -87,7 +87,7 @@ export class Store {
   compactRevision: number;
   /** Keys that exist at the current revision. */
   liveKeys: number;
-  /** Changes of the open write; -1 if no write is open. */
+  /** The number of changes in the open write; -1 if no write is open. */
   #changes = -1;
   #liveDelta = 0;
 
@@ -100,11 +100,11 @@ export class Store {
     this.history = new ChangeHistory(historyBytes, state.revision + 1, (main, record) =>
       records.changeOf(main, record),
     );
-    // Deletions that were compacted before this start are not remembered.
+    // Tombstones that were compacted before this process started are not remembered.
     this.dropped = new DroppedKeys(droppedBytes, state.compactRevision - 1);
   }
 
-  /** The memory of the index of keys. It takes too long to compute for each request. */
+  /** The memory used by the key index. Too slow to compute for each request. */
   get keyBytes(): number {
     return this.keys.memoryBytes;
   }
@@ -179,7 +179,7 @@ export class Store {
     this.#liveDelta -= 1;
   }
 
-  /** Returns how many keys were deleted. Collects them in `previous`, as long as there is `room`. */
+  /** Returns the number of deleted keys. Collects them in `previous`, as far as `room` allows. */
   *deleteRange(
     span: Span,
     previous: KeyValue[] | undefined,
@@ -250,7 +250,7 @@ export class Store {
       for (const key of page) {
         if (visit(key) === false) return;
         last = key;
-        // A few long values are enough for one turn.
+        // A few large values are enough for one slice.
         if (budget.left < -2 * PAGE) break;
       }
       if (last === undefined || (page.length < max && last === page[page.length - 1])) return;
@@ -295,7 +295,7 @@ export class Store {
     return { kind: "range", revision: current, kvs, more: false, count };
   }
 
-  /** The result of a request for keys only, from memory alone. `undefined` if the record must be read. */
+  /** The result of a keys-only request, served from the index alone. `undefined` if the record must be read. */
   #named(key: number, record: number, { keysOnly }: RangeRequest): KeyValue | undefined {
     const { keys } = this;
     const lease = keysOnly === true ? this.#leaseInMemory(key, record) : undefined;
@@ -317,8 +317,8 @@ export class Store {
   }
 
   /**
-   * Reads a range at revision `at`. The result names the revision `current`, as etcd's does (etcd-semantics 2.1). It
-   * gets no more key-values once `room` is used up.
+   * Reads a range at revision `at`. As in etcd, the result reports the revision `current` (etcd-semantics 2.1). No more
+   * key-values are added once `room` is exhausted.
    */
   *range(
     request: RangeRequest,
@@ -356,7 +356,7 @@ export class Store {
       kept += 1;
       if (kept > most) {
         if (pageBytes === undefined) return true;
-        // This key begins the next page. Do not visit all keys behind it for each page.
+        // This key starts the next page. Stop here, so that each page does not scan all remaining keys.
         count -= 1;
         return false;
       }
@@ -398,8 +398,8 @@ export class Store {
   }
 
   /**
-   * Returns the first `limit` records in the order of their values, or none if that needs more memory than `room`
-   * allows. Drops the other values on the way, so that a small limit needs little memory.
+   * Returns the first `limit` records ordered by value, or none if that needs more memory than `room` allows. Discards
+   * the other values as it goes, so that a small limit needs little memory.
    */
   *#sortByValue(
     found: readonly RankedRecord[],
@@ -462,12 +462,12 @@ export class Store {
     });
     if (isChanged) return false;
     if (span.single && isFound) return true;
-    // A compaction moves deleted keys from the index to `dropped`. So look there last, to find keys that moved
-    // meanwhile.
+    // A compaction moves deleted keys from the index to `dropped`. So check there last, to find keys that moved during
+    // the scan.
     return yield* this.dropped.noneSince(span, from, budget);
   }
 
-  /** Keeps the records that a read at `at` needs, until the returned function is called. */
+  /** Protects the records that a read at `at` needs from compaction, until the returned function is called. */
   pin(at: number): () => void {
     this.#pins.set(at, (this.#pins.get(at) ?? 0) + 1);
     let held = true;
@@ -505,15 +505,15 @@ export function tombstoneOf(key: Uint8Array, main: Revision, expired: boolean = 
   return expired ? { ...tombstone, expired } : tombstone;
 }
 
-/** Whether the answer can copy the stored records as they are. That saves an object for each record. */
+/** Whether the response can copy the stored records as they are. That saves an object per record. */
 function isPacked({ keysOnly }: RangeRequest, room: ResultRoom): boolean {
   return keysOnly !== true && room.isPacked;
 }
 
-/** To read a long record takes as long as to read many short ones. */
+/** Reading a large record takes as long as reading many small ones. */
 export const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
 
-/** At least the bytes that the key-value takes in an answer. `PackedKeyValue.length` counts the same. */
+/** A lower bound for the size of the key-value in a response. `PackedKeyValue.length` counts the same. */
 const sizeOf = ({ key, value }: KeyValue): number => 32 + key.length + value.length;
 
 function withoutValue(kv: KeyValue): KeyValue {
@@ -521,8 +521,8 @@ function withoutValue(kv: KeyValue): KeyValue {
 }
 
 /**
- * Returns a function that tells whether a record is within the revisions that the request allows. `undefined` if all
- * are. 0 means no limit. Any other number is a limit, even a negative one.
+ * Returns a predicate that checks a record against the request's revision filters, or `undefined` if there are none. 0
+ * means no limit. Any other number is a limit, even a negative one.
  */
 function filterOf(request: RangeRequest, keys: KeyIndex): ((key: number, record: number) => boolean) | undefined {
   const minMod = request.minModRevision ?? 0;

@@ -1,6 +1,6 @@
 /**
- * Long work in slices, so that the event loop can run between them. A slice ends after a number of steps, never after a
- * time, so that a simulation repeats exactly (design section 4).
+ * Time slicing: splits long work into slices, so that the event loop can run between them. A slice is measured in
+ * steps, never in time, so that a simulation stays deterministic (design section 4).
  */
 
 /** Steps left in this slice. A step is one key visited, or one record read or written. */
@@ -18,12 +18,12 @@ export function runSlice<T>(work: Slices<T>, budget: Budget, steps: number): T |
   return done === true ? value : undefined;
 }
 
-/** How many items are sorted without a pause. */
+/** How many items are sorted without yielding. */
 const RUN = 256;
 
 /**
- * A stable merge sort in slices: sorting a million results at once would block the event loop. `items` may not be used
- * afterwards. If a comparison can take long, `compare` takes its steps from the budget, and `run` is 1.
+ * A stable merge sort in slices: sorting a million results at once would block the event loop. `items` must not be used
+ * afterwards. If a comparison can be slow, `compare` charges its steps to the budget, and `run` is 1.
  */
 export function* sortInSlices<T>(
   items: T[],

@@ -1,12 +1,14 @@
 /**
- * Bounds the keys that a transaction in the log visits (docs/internals/decisions/0035). Every member must reach the same decision,
- * also when a later release replays the log. So the counting rule is frozen, and it depends only on replicated data:
+ * The key limit of transactions: bounds the keys that a transaction in the log visits (docs/internals/decisions/0035).
+ * Every member must reach the same decision, even when a later release replays the log. So the counting rule is frozen,
+ * and it depends only on replicated data:
  *
  * - All compares of each transaction that is reached count, and the operations of the branches that are taken.
- * - Each of them counts the keys in its range that are live before the transaction. A range with a revision counts the
- *   keys that are live at that revision. A limit, a filter or a compare that fails early makes no difference.
- * - If it may read more bytes than it returns (`readsContent`), a key counts once more for each full 1,024 bytes of its
- *   name and value.
+ * - Each of them counts the keys in its range that are live before the transaction. A range with a revision
+ *   counts the keys that are live at that revision. A limit, a filter or a compare that fails early makes no
+ *   difference.
+ * - If it may read more bytes than it returns (`readsContent`), a key counts once more for each full 1,024
+ *   bytes of its name and value.
  */
 import { toByteString } from "../base/bytes.ts";
 import { FAILURES, StoreError } from "../base/errors.ts";
@@ -15,7 +17,7 @@ import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { KeyWalker, Store } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
-/** So many bytes count as one more key. Part of the counting rule: never change it. */
+/** This many bytes count as one more key. Part of the counting rule: never change it. */
 const BYTES_PER_KEY = 1_024;
 
 /** A compare, or an operation that is not a nested transaction. */
@@ -100,13 +102,15 @@ export class TxnKeys {
   }
 }
 
-/** Names only the limit: client sessions keep this error, and a later release may stop counting at another number. */
+/**
+ * Reports only the limit: client sessions store this error, and a later release may stop counting at another number.
+ */
 function tooManyKeys(limit: number): StoreError {
   const message = `${FAILURES.TOO_MANY_KEYS.message}: at most ${limit} are allowed (maxTxnKeys)`;
   return new StoreError("TOO_MANY_KEYS", { message, details: { limit } });
 }
 
-/** The key space, cut into segments at both ends of each range of a transaction, and around each key that it puts. */
+/** The key space, split into segments at both ends of each range of a transaction, and around each key that it puts. */
 interface Cuts {
   /** Ascending. Segment `i` has the keys from `bounds[i]` up to `bounds[i + 1]`. */
   readonly bounds: readonly string[];
@@ -130,15 +134,15 @@ function cutsOf(txn: TxnRequest): Cuts {
 }
 
 /**
- * The index keeps deleted keys until a compaction. They cannot count, because each member drops them at another time.
- * But a thousand ranges must not each walk past a million of them. So the first walk of a segment remembers the keys that
- * are live at one revision, and later walks visit only these. A live key keeps its number between slices.
+ * The index keeps deleted keys until a compaction. They cannot count, because each member removes them at a different
+ * time. But a thousand ranges must not each scan past a million of them. So the first scan of a segment caches the keys
+ * that are live at one revision, and later scans visit only these. A live key keeps its number between slices.
  */
 class LiveKeys implements KeyWalker {
   readonly #store: Store;
   readonly #cuts: Cuts;
   readonly #at: number;
-  /** By segment, ascending. */
+  /** The cached live keys of each segment, ascending. */
   readonly #known = new Map<number, readonly number[]>();
 
   constructor(store: Store, cuts: Cuts, at: number) {

@@ -1,7 +1,7 @@
 /**
- * A transaction (etcd-semantics 2.5), in three passes. The first decides all branches by the state before the
- * transaction. The second checks whether every operation may run, and counts its keys (txn-keys.ts). The third runs
- * them. Nothing can fail then, so nothing has to be undone.
+ * Transaction execution (etcd-semantics 2.5), in three passes. The first chooses all branches from the state before the
+ * transaction. The second checks that every operation may run, and counts its keys (txn-keys.ts). The third runs the
+ * operations. Nothing can fail by then, so no rollback is needed.
  */
 import { compareBytes, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -16,8 +16,8 @@ import type { Budget, Slices } from "./time-slicing.ts";
 import { TxnKeys } from "./txn-keys.ts";
 
 /**
- * Whether a member may answer a transaction without asking other members. It may if all operations are serializable
- * reads. As in etcd, this includes a transaction without operations.
+ * Whether a member may serve a transaction locally, without contacting other members. It may if all operations are
+ * serializable reads. As in etcd, this includes a transaction without operations.
  */
 export function isSerializableTxn(txn: TxnRequest): boolean {
   const serializable = (op: RequestOp): boolean => op.kind === "range" && op.serializable === true;

@@ -1,6 +1,6 @@
 /**
- * Checks a request before it is proposed, in etcd's order, so that the caller gets the same error (etcd-semantics 2).
- * Throws `StoreError` with outcome "rejected". These checks do not look at the state.
+ * Request validation. Runs before a request is proposed, and in etcd's order, so that the caller gets the same error as
+ * from etcd (etcd-semantics 2). Throws `StoreError` with outcome "rejected". These checks do not read the state.
  */
 
 import { toByteString } from "../base/bytes.ts";
@@ -37,13 +37,13 @@ export function checkPut(request: PutRequest): void {
 }
 
 /**
- * etcd limits only the length of each list, so nested transactions can have tens of thousands of operations together.
- * Here the total may be this many times `maxOps`. A transaction without nested ones has at most three times `maxOps`.
+ * etcd limits only the length of each list, so nested transactions can add up to tens of thousands of operations. Here
+ * the total is limited to this many times `maxOps`. A transaction without nesting has at most three times `maxOps`.
  */
 const TXN_TOTAL_FACTOR = 8;
 /**
- * The most revisions at which a transaction that writes may read ranges. Each revision may cost every member one walk
- * of the whole index, even if no key was live then (txn-keys.ts).
+ * The maximum number of revisions at which a writing transaction may read ranges. Each revision may cost every member
+ * one scan of the whole index, even if no key was live then (txn-keys.ts).
  */
 const TXN_REVISIONS_MAX = 8;
 
@@ -169,7 +169,7 @@ class Intervals {
 
   add(low: string, high: string): void {
     if (high <= low) return;
-    // Join all intervals that touch the new one.
+    // Merge all intervals that touch the new one.
     const start = firstIndex(this.#highs, (end) => end >= low);
     const end = firstIndex(this.#lows, (begin) => begin > high);
     const mergedLow = start < end && this.#lows[start]! < low ? this.#lows[start]! : low;

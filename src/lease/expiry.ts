@@ -1,14 +1,14 @@
 /**
- * The timers that the leader keeps for leases. They are not replicated: a new leader computes them from the `Lessor`.
- * All times are in milliseconds of a monotonic clock.
+ * Lease expiry: the leader's timers. They are not replicated: a new leader derives them from the `Lessor`. All times
+ * are in milliseconds of a monotonic clock.
  *
- * No lease may expire before its TTL has passed since its last acknowledged renewal, even if the leader changes. So the
- * caller must follow three rules:
+ * The guarantee: no lease expires before its TTL has passed since its last acknowledged renewal, even if the leader
+ * changes. So the caller must follow three rules:
  * - Call `promote` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
- * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because an old leader
- *   cannot finish such a round. If `renew` returns "checkpointed", also wait for that checkpoint.
+ * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because a deposed leader
+ *   cannot complete such a round. If `renew` returns "checkpointed", also wait for that checkpoint.
  * - Put the leader's term into the proposals for `due` and `checkpointsDue`, and never forward them. Then an entry of
- *   an old leader changes nothing, and cannot end a lease that the new leader has renewed (B49).
+ *   a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
  */
 import { NO_LEASE } from "../base/ids.ts";
 import { Lease } from "./lease.ts";
@@ -17,16 +17,16 @@ import { Lease } from "./lease.ts";
 export const CHECKPOINT_INTERVAL_MS: number = 5 * 60_000;
 
 export type Renewal =
-  /** The deadline has moved. Acknowledge the renewal after the read round. */
+  /** The deadline has moved. Acknowledge the renewal after the ReadIndex round. */
   | { readonly kind: "renewed" }
   /**
    * The deadline has moved, but a new leader would start from an older checkpoint. So propose a checkpoint of the full
    * TTL, and pass `mark` to `cleared` once it is applied. Renewals with the same mark may share one proposal.
    */
   | { readonly kind: "checkpointed"; readonly mark: number }
-  /** A revoke of this lease is proposed. If it is applied, answer TTL 0. If it fails, renew again. */
+  /** A revoke of this lease is in flight. If it is applied, respond with TTL 0. If it fails, renew again. */
   | { readonly kind: "revoking" }
-  /** This member does not lead. */
+  /** This member is not the leader. */
   | { readonly kind: "demoted" };
 
 const RENEWED: Renewal = { kind: "renewed" };
@@ -46,14 +46,16 @@ export interface TimeToLive {
 }
 
 export class Expiry {
-  /** A binary heap by deadline. Each lease knows its index, so a renewal costs O(log n). */
+  /** A binary min-heap by deadline. Each lease knows its index, so a renewal costs O(log n). */
   #heap: Lease[] = [];
   #revoking = new Set<Lease>();
-  /** The head of a ring of leases that may need a checkpoint, ordered by their last renewal or checkpoint. */
+  /**
+   * The sentinel of a circular list of leases that may need a checkpoint, ordered by their last renewal or checkpoint.
+   */
   #untouched = new Lease(NO_LEASE, 0, 0);
   readonly #checkpointIntervalMs: number;
   isPrimary: boolean = false;
-  /** Counts the leaderships of this member. Timers from an earlier one are invalid. */
+  /** Changes with each leadership of this member. Timers from an earlier epoch are invalid. */
   #reign = 1;
   /** Leases from before this leadership that have no timer yet. Their timers count from `#inheritedAt`. */
   #inherited: Iterator<Lease> | undefined = undefined;
@@ -75,8 +77,8 @@ export class Expiry {
   }
 
   /**
-   * This member has become the leader. Each lease gets the time left that its checkpoint says, or its full TTL. Then
-   * call `adopt` until it returns true.
+   * Call this when the member has become the leader. Each lease gets the remaining TTL of its checkpoint, or its full
+   * TTL. Then call `adopt` until it returns true.
    *
    * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
    * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
@@ -112,12 +114,12 @@ export class Expiry {
     if (this.isPrimary) this.#start(lease, at + lease.grantedTtl * 1000, at);
   }
 
-  /** Call this on every member, whether it leads or not. */
+  /** Call this on every member, leader or not. */
   revoked(lease: Lease): void {
     if (lease.reign === this.#reign) this.#remove(lease);
     this.#revoking.delete(lease);
     unlink(lease);
-    // With this number, `#ensureTimer` starts no new timer for the lease.
+    // With the current epoch, `#ensureTimer` starts no new timer for the lease.
     lease.reign = this.#reign;
     lease.position = -1;
     lease.revoking = true;
@@ -146,7 +148,7 @@ export class Expiry {
       this.#sink(lease.position);
     }
     this.#touch(lease, this.#now);
-    // A checkpoint with less than the full TTL was applied, or may still be on its way through the log.
+    // A checkpoint with less than the full TTL was applied, or may still be in flight.
     return lease.remainingTtl < lease.grantedTtl || lease.checkpoints > lease.cleared
       ? { kind: "checkpointed", mark: lease.checkpoints }
       : RENEWED;
@@ -171,8 +173,8 @@ export class Expiry {
   }
 
   /**
-   * Call this if the revoke was refused, so that it is not in the log. Do not call this after a time-out: the revoke
-   * may still be committed, and would end a lease that was renewed meanwhile.
+   * Call this if the revoke was rejected, so that it is not in the log. Do not call this after a timeout: the revoke
+   * may still be committed, and would remove a lease that was renewed meanwhile.
    */
   lostRevoke(lease: Lease): void {
     if (!this.#revoking.delete(lease)) return;
@@ -200,7 +202,7 @@ export class Expiry {
     return due;
   }
 
-  /** Undefined if this member does not lead: only the leader has timers. */
+  /** Undefined if this member is not the leader: only the leader has timers. */
   timeToLive(lease: Lease | undefined, now: number): TimeToLive | undefined {
     const at = this.#tick(now);
     if (!this.isPrimary) return undefined;
@@ -209,7 +211,7 @@ export class Expiry {
     return { ttl: Math.trunc((lease.deadline - at) / 1000) + 0, grantedTtl: lease.grantedTtl };
   }
 
-  /** The highest time seen so far. */
+  /** Returns the highest time seen so far, so that time never goes backwards. */
   #tick(now: number): number {
     if (now > this.#now) this.#now = now;
     return this.#now;
@@ -231,7 +233,7 @@ export class Expiry {
     this.#touch(lease, at);
   }
 
-  /** Moves a lease to the end of the ring for checkpoints, or out of it if the lease has too little time left. */
+  /** Moves a lease to the end of the checkpoint list, or removes it from the list if it has too little time left. */
   #touch(lease: Lease, at: number): void {
     lease.touched = at;
     unlink(lease);

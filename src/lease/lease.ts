@@ -1,31 +1,31 @@
 import type { LeaseId } from "../base/ids.ts";
 
 /**
- * A lease, and the timer that the leader keeps for it. The timer's fields are here because a separate table for a
- * hundred thousand leases takes 200 ms to build. They are not replicated, and only `Expiry` uses them.
+ * A lease, and the leader's timer for it. The timer's fields are here because a separate table for 100,000 leases takes
+ * 200 ms to build. They are not replicated, and only `Expiry` uses them.
  */
 export class Lease {
   readonly id: LeaseId;
   /** Seconds. */
   readonly grantedTtl: number;
-  /** Seconds that a new leader gives the lease: its TTL, or less after a checkpoint. */
+  /** The TTL in seconds that a new leader gives the lease: the granted TTL, or less after a checkpoint. */
   remainingTtl: number;
   /** The number of the user who was granted the lease; 0 if authentication was disabled. */
   readonly owner: number;
   /** The attached keys, by their numbers in the index. Not sorted. */
   keys: Set<number> | undefined = undefined;
 
-  /** The number of the leadership in which the fields below were written. In any other leadership they are invalid. */
+  /** The leadership epoch in which the fields below were written. In any other epoch they are invalid. */
   reign = 0;
   /** When the leader may revoke the lease, in milliseconds of the leader's clock. */
   deadline: number = Infinity;
   /** Index in the heap of deadlines; -1 if it is not there. */
   position = -1;
-  /** A revoke is proposed. */
+  /** A revoke is in flight. */
   revoking = false;
   /** When the lease was last granted, renewed or checkpointed. */
   touched: number = -Infinity;
-  /** Neighbours in the ring of leases that may need a checkpoint. The lease itself if it is in no ring. */
+  /** Neighbours in the circular list of leases that may need a checkpoint. The lease itself if it is in no list. */
   older: Lease = this;
   newer: Lease = this;
   /**

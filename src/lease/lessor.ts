@@ -1,8 +1,8 @@
 /**
- * The replicated part of leases: which leases exist, and which keys are attached to them. There are no timers here: the
- * leader's `Expiry` finds expired leases, and a log entry revokes them.
+ * The lessor, the replicated part of leases: which leases exist, and which keys are attached to them. There are no
+ * timers here: the leader's `Expiry` finds expired leases, and a log entry revokes them.
  *
- * Keys are named by their numbers in the index (`kv/key-index.ts`).
+ * Keys are identified by their numbers in the index (`kv/key-index.ts`).
  */
 import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
@@ -102,7 +102,7 @@ export class Lessor {
     this.observer?.revoked(lease);
   }
 
-  /** Takes `key` off its earlier lease, and attaches it to this one. The lease must exist. */
+  /** Detaches `key` from its previous lease, and attaches it to this one. The lease must exist. */
   attach(key: number, id: LeaseId): void {
     const lease = this.#leases.get(id);
     if (lease === undefined) fail("lease-attach", `no lease ${formatId(id)}`);
@@ -123,7 +123,7 @@ export class Lessor {
 
   /**
    * Records how many seconds a new leader gives this lease. 0 or less means the full TTL. Returns false if the lease
-   * has ended since the checkpoint was proposed.
+   * was revoked after the checkpoint was proposed.
    */
   checkpoint(id: LeaseId, remainingTtl: number): boolean {
     const lease = this.#leases.get(id);
@@ -152,13 +152,13 @@ export interface LoadedLeases {
   readonly leaseOf: Map<number, Lease>;
 }
 
-/** The loader pauses after this many keys. */
+/** The loader yields after this many keys. */
 export const LOADED_AT_ONCE = 256;
 
-/** Builds the lessor from a stored state. Leases and keys may come in any order (B50). */
+/** Rebuilds the lessor from the persisted state. Leases and keys may come in any order (B50). */
 export class LessorLoader {
   readonly #granted = new Map<LeaseId, Lease>();
-  /** A placeholder for each lease that a key names. `finishing` replaces it with the real lease. */
+  /** A placeholder for each lease that a key refers to. `finishing` replaces it with the real lease. */
   readonly #expected = new Map<LeaseId, Lease>();
   readonly #leaseOf = new Map<number, Lease>();
   #last: Lease | undefined;
@@ -174,7 +174,7 @@ export class LessorLoader {
   }
 
   /**
-   * Call this for each record of a key, from the oldest to the newest. The newest record decides. For a tombstone or a
+   * Call this for each record of a key, from the oldest to the newest. The newest record wins. For a tombstone or a
    * record without a lease, `id` is `NO_LEASE`.
    */
   key(key: number, id: LeaseId): void {
@@ -182,7 +182,7 @@ export class LessorLoader {
       if (this.#leaseOf.size > 0) this.#leaseOf.delete(key);
       return;
     }
-    // Keys that follow each other often have the same lease, and looking up a bigint is expensive.
+    // Consecutive keys often have the same lease, and looking up a bigint is expensive.
     let lease = this.#last;
     if (lease?.id !== id) {
       lease = this.#expected.get(id);
@@ -192,7 +192,7 @@ export class LessorLoader {
     this.#leaseOf.set(key, lease!);
   }
 
-  /** Throws `STATE_CORRUPT` if a key is on a lease that does not exist. */
+  /** Throws `STATE_CORRUPT` if a key is attached to a lease that does not exist. */
   finish(records: LeaseRecords): Lessor {
     for (const work = this.finishing(); ; ) {
       const { done, value } = work.next();
@@ -200,7 +200,7 @@ export class LessorLoader {
     }
   }
 
-  /** `finish` in slices: it yields after every `LOADED_AT_ONCE` keys. */
+  /** The time-sliced form of `finish`: it yields after every `LOADED_AT_ONCE` keys. */
   *finishing(): Generator<undefined, LoadedLeases, undefined> {
     const leaseOf = new Map<number, Lease>();
     for (const [key, { id }] of this.#leaseOf) {

@@ -2,7 +2,7 @@
 import { StoreError } from "../base/errors.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
 
-/** With a shorter TTL, a lease could expire while the members elect a leader. */
+/** With a shorter TTL, a lease could expire during a leader election. */
 export function minimumTtl(electionTimeoutMs: number): number {
   return Math.ceil((1.5 * electionTimeoutMs) / 1000);
 }

@@ -1,8 +1,9 @@
 /**
- * The queue of a lock or an election, with the same keys as etcd's: `<name>/<lease in hexadecimal>` (etcd-semantics 6.2
- * and 6.3). The lease with the oldest key holds the lock, or leads. The key's create revision is the fencing token.
+ * The wait queue of a lock or an election, with the same keys as etcd's: `<name>/<lease in hexadecimal>`
+ * (etcd-semantics 6.2 and 6.3). The lease with the oldest key holds the lock, or is the leader. The key's create
+ * revision is the fencing token.
  *
- * The client's recipes run this code, and so do the lock and election services of a member.
+ * Both the client's concurrency primitives and a member's lock and election services run this code.
  */
 
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
@@ -13,11 +14,11 @@ import type { Compare, RangeRequest, Request } from "../protocol/requests.ts";
 import type { OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import type { Wait } from "./retry.ts";
 
-/** Repeats an idempotent request until a member answers it or refuses it for good, or until the wait ends. */
+/** Retries an idempotent request until it gets a response or a non-retryable error, or until the call is cancelled. */
 export type Ask = <Q extends Request>(request: Q) => Promise<QueueResponse<Q>>;
 
 export type QueueResponse<Q extends Request> = Response<ResultOf<Q>> & {
-  /** An earlier attempt got no answer, and may have been applied. */
+  /** True if an earlier attempt got no response, and may have been applied. */
   readonly isRepeated: boolean;
 };
 
@@ -41,15 +42,15 @@ export function asking(wait: Wait, send: Send): Ask {
   };
 }
 
-/** Wait for a deletion of `key` at revision `from` or later. */
+/** A key whose deletion is awaited, at revision `from` or later. */
 export interface Sought {
   readonly key: Uint8Array;
   readonly from: number;
 }
 
 /**
- * Resolves with the first of these keys that is deleted, or with `undefined` if a compaction has removed the events:
- * then read the keys again.
+ * Resolves with the first of these keys that is deleted. Resolves with `undefined` if a compaction has removed the
+ * events. The caller must then read the keys again.
  */
 export type Deletion = (sought: readonly Sought[]) => Promise<Uint8Array | undefined>;
 
@@ -61,7 +62,9 @@ export const NAMED: Readonly<Record<QueueKind, string>> = { lock: "a lock", elec
 
 export interface QueueKey {
   readonly kind: QueueKind;
-  /** All keys of the queue begin with this. As in etcd, the queue `a` also contains the keys of the queue `a/b`. */
+  /**
+   * All keys of the queue start with this prefix. As in etcd, the queue `a` also contains the keys of the queue `a/b`.
+   */
   readonly prefix: Uint8Array;
   readonly key: Uint8Array;
   readonly lease: LeaseId;
@@ -86,7 +89,7 @@ export function queueOf(prefix: Uint8Array): { readonly key: Uint8Array; readonl
   return { key: prefix, rangeEnd };
 }
 
-/** Reads the oldest key: its lease holds the lock, or leads. */
+/** Reads the oldest key. Its lease holds the lock, or is the leader. */
 export function first(prefix: Uint8Array): RangeRequest {
   return { kind: "range", ...queueOf(prefix), limit: 1, sortOrder: "ascend", sortTarget: "create" };
 }
@@ -106,8 +109,8 @@ export function isNewLeader(sent: Pick<KeyValue, "key" | "modRevision"> | undefi
 }
 
 /**
- * Throws `INVALID_REQUEST` if `before` is on no lease. Then it is no lock or candidate but somebody's data, and waiting
- * for its deletion would never end.
+ * Throws `INVALID_REQUEST` if `before` has no lease. Such a key is application data, not a lock or a candidate, and
+ * waiting for its deletion would block forever.
  */
 export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | undefined): void {
   if (before?.lease !== 0n) return;
@@ -121,8 +124,8 @@ export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | unde
 export type MayWaitFor = (queueKey: QueueKey, before: KeyValue | undefined) => void;
 
 /**
- * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as `a/b`
- * in the queue of `a`. The caller itself may hold that lock, and would then wait for ever.
+ * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as
+ * `a/b` in the queue of `a`. The caller itself may hold that lock, and would then deadlock.
  */
 export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined): void {
   requireLease(queueKey, before);
@@ -138,8 +141,8 @@ export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined
 
 /**
  * Waits until `key` is the oldest in the queue. `token` is its create revision. If the key is deleted, rejects with
- * `SESSION_LOST` if its lease has ended, else with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the error of
- * `mayWaitFor`.
+ * `SESSION_LOST` if its lease is gone, and otherwise with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the
+ * error of `mayWaitFor`.
  */
 export async function waitUntilFirst(
   queueKey: QueueKey,
@@ -157,7 +160,7 @@ export async function waitUntilFirst(
     const before = result.kvs[0];
     mayWaitFor(queueKey, before);
     if (before !== undefined) {
-      // Watch only the key right before this one, so that its deletion wakes up one waiter and not all.
+      // Watch only the predecessor, so that its deletion wakes one waiter and not all of them (no thundering herd).
       const gone = await deletion([
         { key, from: seen + 1 },
         { key: before.key, from: header.revision + 1 },

@@ -1,27 +1,27 @@
 /**
- * A call that may wait for long, for example for a lock. The call repeats idempotent steps until they succeed, its
- * caller gives up, its timeout is over, or its session ends.
+ * The call context of a blocking call, such as acquiring a lock. It retries idempotent steps until they succeed, the
+ * caller cancels, the call times out, or its session ends.
  */
 import { onceAborted, unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 
-/** Options of a call that may wait for long. */
+/** Options of a call that may block for a long time. */
 export interface WaitOptions {
-  /** Ends the call with `CANCELLED`. */
+  /** Cancels the call with `CANCELLED`. */
   readonly signal?: AbortSignal | undefined;
-  /** Milliseconds to wait. After that the call ends with `DEADLINE_EXCEEDED`. Default: no limit. */
+  /** The maximum wait in milliseconds. After that, the call fails with `DEADLINE_EXCEEDED`. Default: no limit. */
   readonly timeoutMs?: number | undefined;
 }
 
 export interface Repeating {
   readonly clock: Clock;
-  /** True if the same step may succeed later. */
+  /** True if a retry of the same step may succeed. */
   readonly isTemporary: (error: unknown) => boolean;
-  /** Milliseconds to wait after this many failed attempts. */
+  /** The backoff in milliseconds after this many failed attempts. */
   readonly pauseMs: (attempts: number) => number;
-  /** After this many milliseconds, a step is not repeated any more. Default: no limit. */
+  /** A step is no longer retried after this many milliseconds. Default: no limit. */
   readonly patienceMs?: number | undefined;
 }
 
@@ -31,12 +31,15 @@ export class Wait implements Disposable {
   readonly #abort = new AbortController();
   readonly #forget: readonly (() => void)[];
   readonly #timer: Timer | undefined;
-  /** The error that ended the wait. */
+  /** The error that cancelled the context. */
   ended: StoreError | undefined;
   #isHurried = false;
   #hasDone = false;
 
-  /** If an owner aborts, the wait ends with its reason, or with `CANCELLED` if that reason is no `StoreError`. */
+  /**
+   * If an owner signal aborts, the context is cancelled with its reason, or with `CANCELLED` if that reason is not a
+   * `StoreError`.
+   */
   constructor(repeating: Repeating, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
     this.#repeating = repeating;
     const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
@@ -51,7 +54,7 @@ export class Wait implements Disposable {
     }
   }
 
-  /** Aborts when the wait ends. */
+  /** Aborts when the context is cancelled. */
   get signal(): AbortSignal {
     return this.#abort.signal;
   }
@@ -68,16 +71,16 @@ export class Wait implements Disposable {
   }
 
   /**
-   * Call this when the caller has given up. If an attempt may have been applied, `persist` keeps trying until there is
-   * an answer, because the caller needs it to undo the step. Otherwise `persist` makes no further attempt.
+   * Call this when the caller has given up. If an attempt may have been applied, `persist` keeps retrying until it gets
+   * a response, which the caller needs to undo the step. Otherwise `persist` makes no further attempt.
    */
   hurry(): void {
     this.#isHurried = true;
   }
 
   /**
-   * Repeats an idempotent step until it succeeds or fails for good. If any attempt may have been applied, the outcome
-   * of the error is "unknown".
+   * Retries an idempotent step until it succeeds or fails permanently. If any attempt may have been applied, the
+   * outcome of the error is "unknown".
    */
   async persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
     const { clock, isTemporary, pauseMs, patienceMs = Infinity } = this.#repeating;
@@ -101,7 +104,7 @@ export class Wait implements Disposable {
     }
   }
 
-  /** Call this before you repeat a step that has failed with `error`. Throws the error if it is not temporary. */
+  /** Backs off before the retry of a step that failed with `error`. Throws the error if it is not retryable. */
   async pauseAfter(error: unknown): Promise<void> {
     const { isTemporary, pauseMs } = this.#repeating;
     this.throwIfEnded();
@@ -110,12 +113,12 @@ export class Wait implements Disposable {
     this.throwIfEnded();
   }
 
-  /** Rejects when the wait ends. The work behind the promise continues. */
+  /** Rejects when the context is cancelled. The work behind the promise continues. */
   until<T>(promise: Promise<T>): Promise<T> {
     return unlessAborted(promise, this.signal, () => this.ended);
   }
 
-  /** Resolves early if the wait ends. */
+  /** Resolves early if the context is cancelled. */
   async pause(ms: number): Promise<void> {
     const over = deferred<void>();
     const timer = this.#repeating.clock.after(ms, over.resolve);

@@ -1,6 +1,7 @@
 /**
- * Callers in this process that use the same lease share one key in a queue. The last caller that leaves deletes the
- * key. If the key is deleted and written again, it has a new create revision. It then belongs to the new callers only.
+ * The waiters of a lock or an election in this process. Callers with the same lease share one key in the queue, and the
+ * last one to leave deletes it. If the key is deleted and written again, it has a new create revision, and belongs only
+ * to the new callers.
  */
 import { equalBytes, toByteString } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
@@ -26,7 +27,7 @@ import {
 import type { Wait, WaitOptions } from "./retry.ts";
 
 /**
- * A caller that gives up waits at most this long for the deletion of its key. The deletion goes on in the background.
+ * A caller that gives up waits at most this long for the deletion of its key. The deletion continues in the background.
  */
 export const TIDY_MS = 5_000;
 
@@ -34,13 +35,13 @@ export const TIDY_MS = 5_000;
 interface SharedKey {
   /** The key's create revision. */
   readonly token: Revision;
-  /** The key's mod revision, as these callers know it. */
+  /** The key's mod revision, as known to these callers. */
   written: Revision;
   readonly callers: Set<Stay>;
   /**
-   * True if the lease may still need the key when these callers have left: the key existed before they came, or one of
-   * them got the lock and its call is finished. While such a key is first in the queue, a caller that gives up does not
-   * delete it.
+   * True if the lease may still need the key after these callers have left: the key existed before they came, or one of
+   * them acquired the lock and its call has finished. While such a key is first in the queue, a caller that gives up
+   * does not delete it.
    */
   isKept: boolean;
 }
@@ -53,14 +54,16 @@ export interface Stay {
 
 /** A caller that wants the lock or the leadership. */
 export interface QueueCaller {
-  /** Ends when the caller gives up. */
+  /** Cancelled when the caller gives up. */
   readonly wait: Wait;
   /**
-   * After a lost answer, the lease may have a key with this caller's value in the queue. Returns whether this caller has
-   * created the key with this create revision. Default: yes.
+   * After a lost response, the lease may have a key with this caller's value in the queue. Returns whether this caller
+   * created the key with this create revision. Default: true.
    */
   readonly hasCreated?: ((token: Revision) => boolean) | undefined;
-  /** For steps that must finish even if the caller gives up. An abandoned key would block the queue. */
+  /**
+   * Creates a context for steps that must finish even if the caller gives up. An abandoned key would block the queue.
+   */
   readonly lasting: (options?: WaitOptions) => Wait;
   readonly send: Send;
   /** Sends the request that deletes the key, even if the caller has lost its permission by then. Default: `send`. */
@@ -69,8 +72,8 @@ export interface QueueCaller {
   /** Default: `requireLease`. */
   readonly mayWaitFor?: MayWaitFor | undefined;
   /**
-   * Revokes the lease, which also deletes the key. Resolves with true if the lease is revoked. This function is absent
-   * if other callers may use the lease.
+   * Revokes the lease, which also deletes the key. Resolves with true if the lease is revoked. Absent if other callers
+   * may use the lease.
    */
   readonly revoke?: (() => Promise<boolean>) | undefined;
   /** Called when the caller's key is in the queue. */
@@ -79,7 +82,7 @@ export interface QueueCaller {
 
 export interface Turn {
   readonly stay: Stay;
-  /** The header of the answer that showed that the caller has the lock or leads. */
+  /** The header of the response that confirmed that the caller holds the lock or is the leader. */
   readonly header: ResponseHeader;
 }
 
@@ -91,12 +94,14 @@ interface Entered extends Turn {
 
 interface QueueKeyState {
   sharedKey: SharedKey | undefined;
-  /** Callers of one lease enter and leave one after the other, so that no caller joins a key that is being deleted. */
+  /**
+   * Serializes the entering and leaving of callers with one lease, so that no caller joins a key that is being deleted.
+   */
   last: Promise<unknown>;
   steps: number;
 }
 
-/** Continues with the key that an earlier call got. The key is deleted when the new caller leaves. */
+/** Resumes with the key that an earlier call got. The key is deleted when the new caller leaves. */
 export function resumed(queueKey: QueueKey, token: Revision): Stay {
   return { queueKey, sharedKey: { token, written: token, callers: new Set(), isKept: false } };
 }
@@ -105,8 +110,8 @@ export class Waiters {
   readonly #present = new Map<string, QueueKeyState>();
 
   /**
-   * Enters the queue and waits for the lock or the leadership. If that fails, deletes the key, unless its lease may
-   * still need it. If the key may be left, and its lease may have the lock or lead, the outcome of the error is
+   * Enters the queue and waits for the lock or the leadership. On failure, deletes the key, unless its lease may still
+   * need it. If the key may remain, and its lease may hold the lock or the leadership, the outcome of the error is
    * "unknown".
    */
   async take(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Turn> {
@@ -114,7 +119,7 @@ export class Waiters {
     return turn!;
   }
 
-  /** Like `take`, but leaves the queue and returns `undefined` if another lease has the lock or leads. */
+  /** Like `take`, but leaves the queue and returns `undefined` if another lease holds the lock or the leadership. */
   tryTake(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Turn | undefined> {
     return this.#take(queueKey, value, caller, false);
   }
@@ -125,7 +130,7 @@ export class Waiters {
       return await this.#giveUp(stay, asking(lasting, caller.tidy ?? caller.send));
     };
     caller.wait.throwIfEnded();
-    // Entering has a `Wait` of its own: if the caller gives up, only the answer says whether there is a key to delete.
+    // Entering has its own context: if the caller gives up, only the response shows whether there is a key to delete.
     const lasting = caller.lasting();
     const entering = this.#enter(queueKey, value, asking(lasting, caller.send), caller.hasCreated);
     entering.catch(() => {}).finally(() => lasting[Symbol.dispose]());
@@ -159,7 +164,7 @@ export class Waiters {
         );
       throw forCaller(error, (await patience.until(isBack).catch(() => false)) ? "rejected" : "unknown");
     }
-    // The key has stayed because it is the first one now. So try again.
+    // The key was kept because it is now first in the queue. So try again.
     return this.#take(queueKey, value, caller, waits);
   }
 
@@ -172,7 +177,8 @@ export class Waiters {
   ): Promise<Entered> {
     const { kind, prefix, key, lease } = queueKey;
     const put: RequestOp = { kind: "put", key, value, lease };
-    // As in etcd's recipes, a lock reads the oldest key in the same transaction, and a campaign reads it afterwards.
+    // As in etcd's concurrency package, a lock reads the oldest key in the same transaction, and a campaign reads it
+    // afterwards.
     const look = kind === "lock" ? [first(prefix)] : [];
     return this.#step(queueKey, async (presence) => {
       for (;;) {
@@ -189,7 +195,8 @@ export class Waiters {
         const oldest = firstOf(found === undefined || kind === "lock" ? results[1] : (await ask(first(prefix))).result);
         const isFirst = oldest?.createRevision === token;
         const known = presence.sharedKey?.token === token ? presence.sharedKey : undefined;
-        // After a lost answer, the key may be this caller's own. Another value shows that another process created it.
+        // After a lost response, the key may be this caller's own. A different value shows that another process created
+        // it.
         const isOwn = found?.modRevision === token && equalBytes(found.value, value) && hasCreated(token);
         const isCreator = found === undefined || (entered.isRepeated && isOwn);
         const sharedKey = known ?? {
@@ -203,7 +210,7 @@ export class Waiters {
           const written = await ask<TxnRequest>({
             ...{ kind: "txn", compare: [createdAt(key, token)], success: [put], failure: [] },
           });
-          // The key was deleted meanwhile, so enter again, at the end of the queue.
+          // The key was deleted in the meantime, so enter again, at the end of the queue.
           if (!written.result.succeeded) continue;
           header = written.header;
           sharedKey.written = header.revision;
@@ -217,10 +224,10 @@ export class Waiters {
   }
 
   /**
-   * The caller leaves. Deletes the key, unless another caller shares it. Returns true if the key still existed.
+   * Removes the caller, and deletes the key unless another caller shares it. Returns true if the key still existed.
    *
-   * If an answer was lost, the key may be gone because an earlier attempt has deleted it. `isAlive` says that the
-   * session still lives. Then the key existed until that attempt.
+   * If a response was lost, the key may be gone because an earlier attempt deleted it. `isAlive` says that the session
+   * is still alive. In that case, the key existed until that attempt.
    */
   async leave(stay: Stay, ask: Ask, isAlive: boolean): Promise<boolean> {
     const { key } = stay.queueKey;
@@ -233,8 +240,8 @@ export class Waiters {
   }
 
   /**
-   * Called when a caller gives up. Returns false if the key stays because the lease may have got the lock through
-   * another call.
+   * Called when a caller gives up. Returns false if the key is kept because the lease may have acquired the lock
+   * through another call.
    */
   async #giveUp(stay: Stay, ask: Ask): Promise<boolean> {
     const { key, prefix } = stay.queueKey;
@@ -243,26 +250,26 @@ export class Waiters {
       const success: readonly RequestOp[] = [{ kind: "deleteRange", key }];
       const remove: TxnRequest = { kind: "txn", compare: [createdAt(key, token), asWritten], success, failure: [] };
       if (!isKept) return remove;
-      // If no key is older, the lease has the lock or leads, and needs its key.
+      // If no key is older, the lease holds the lock or the leadership, and needs its key.
       const isFirst = { ...queueOf(prefix), result: "greater", target: "create", createRevision: token - 1 } as const;
       return { kind: "txn", compare: [createdAt(key, token), isFirst], success: [], failure: [remove] };
     });
     return !(stay.sharedKey.isKept && left?.result.succeeded === true);
   }
 
-  /** The caller leaves, but its lease keeps the key. */
+  /** Removes the caller, but leaves the key to its lease. */
   keep(stay: Stay): void {
     stay.sharedKey.isKept = true;
     this.drop(stay);
   }
 
-  /** Forgets the caller. Its key is already deleted, or is still needed. */
+  /** Removes the caller without a request. Its key is already deleted, or is still needed. */
   drop(stay: Stay): void {
     stay.sharedKey.callers.delete(stay);
     this.#forget(toByteString(stay.queueKey.key));
   }
 
-  /** Returns the answer to `removal`. If other callers still share the key, keeps it and returns `undefined`. */
+  /** Returns the response to `removal`. If other callers still share the key, keeps it and returns `undefined`. */
   #leave(
     stay: Stay,
     ask: Ask,

@@ -1,4 +1,4 @@
-/** Checks the addresses on which a member listens, and those that it advertises, before anything is created. */
+/** Validates a member's listen and advertise addresses, before anything is created. */
 import { badConfig } from "../base/errors.ts";
 import type { StaticMember } from "../replica/options.ts";
 import type { ServerOptions } from "../server/options.ts";
@@ -22,8 +22,8 @@ interface AddressOptions extends Addresses {
 }
 
 /**
- * By default a member listens on its addresses in the list of members. Throws `BAD_CONFIG`, also if an unprotected port
- * would be open to other machines.
+ * By default, a member listens on its own addresses from the member list. Throws `BAD_CONFIG`, also if an
+ * unauthenticated port would be exposed to other machines.
  */
 export function addressesOf(options: AddressOptions, name: string, peers: readonly StaticMember[] = []): Addresses {
   const { secret, insecure = false } = options;

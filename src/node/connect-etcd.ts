@@ -1,4 +1,4 @@
-/** How `connect` reaches a real etcd. Loaded when a client first needs it. */
+/** Detects and dials a real etcd for `connect`. Loaded lazily, when a client first needs it. */
 
 import { StoreError } from "../base/errors.ts";
 import { type ConnectionOptions, credentialsOf } from "../client/connection.ts";
@@ -14,10 +14,10 @@ export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "sign
   Pick<ConnectionOptions, "username" | "password" | "token" | "exactlyOnce">;
 
 /**
- * Asks `/version` whether the server is an etcd or a member of quorate. Resolves with `undefined` if it is neither, or
- * does not answer. An etcd may serve only gRPC at this port, so a server that speaks HTTP/2 but not HTTP/1.1 counts as
- * an etcd. Before that, `/version` is asked once more, because a member that is just starting may have refused the
- * first request.
+ * Requests `/version` to detect whether the server is etcd or a quorate member. Resolves with `undefined` if it is
+ * neither, or does not respond. etcd may serve only gRPC on this port, so a server that speaks HTTP/2 but not HTTP/1.1
+ * counts as etcd. Before that conclusion, `/version` is retried once, because a member that is just starting may have
+ * rejected the first request.
  */
 export async function serverAt(url: string, how: Http2DialOptions): Promise<"etcd" | "quorate" | undefined> {
   const server = await versionAt(url, how);
@@ -54,7 +54,7 @@ export async function dialEtcd(
   return openEtcdChannel(caller, { ...options, clock, timeoutMs, signal, credentials });
 }
 
-/** Throws for an option that etcd cannot fulfil. */
+/** Throws for an option that etcd does not support. */
 export function refuseForEtcd({ exactlyOnce }: EtcdOptions): void {
   if (exactlyOnce !== true) return;
   throw new StoreError("NOT_SUPPORTED_BY_ETCD", {

@@ -1,4 +1,6 @@
-/** `connect` makes a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts). */
+/**
+ * `connect` creates a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts).
+ */
 import { badConfig, StoreError } from "../base/errors.ts";
 import { check, object, oneOf, type Shape } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
@@ -19,12 +21,12 @@ import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
 
 /** Options of `connect()`. */
 export type ConnectOptions = ConnectionOptions & {
-  /** Certificates for a cluster that speaks TLS. Endpoints without a scheme are then `wss://`. */
+  /** Certificates for a cluster that uses TLS. Endpoints without a scheme then default to `wss://`. */
   readonly tls?: ClientTls | undefined;
   /**
-   * Default: the client finds out whether it speaks to quorate or to a real etcd, from 3.5 on. With "quorate" it uses
-   * WebSockets only, as it does for addresses with `ws://`. With "etcd" it uses etcd's gRPC only, which members of
-   * quorate answer too.
+   * Default: the client detects whether the server is quorate or a real etcd (3.5 or later). With "quorate", it uses
+   * only WebSockets, as it does for `ws://` addresses. With "etcd", it uses only etcd's gRPC API, which quorate members
+   * serve too.
    */
   readonly protocol?: "quorate" | "etcd" | undefined;
 };
@@ -36,8 +38,8 @@ const OPTIONS: Shape<ConnectOptions> = object({
 });
 
 /**
- * Makes a client of a running cluster. It opens no connection before the first call. Throws `BAD_CONFIG`. Close the
- * client when you are done, or use `await using`: a connected client keeps the process alive.
+ * Creates a client of a running cluster. It connects lazily, on the first call. Throws `BAD_CONFIG`. Close the client
+ * when you are done, or use `await using`: a connected client keeps the process alive.
  *
  * @example
  * await using client = await connect({ endpoints: ["127.0.0.1:7400"] });
@@ -47,7 +49,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   check(OPTIONS, given, "", "BAD_CONFIG");
   const options = { ...given, endpoints: given.endpoints ?? (process.env.QUORATE_ENDPOINTS || undefined) };
   useNodeBytes();
-  // Between two attempts a call has no socket, so the clock's timers keep the process alive.
+  // During a backoff a call has no socket, so the clock's timers must keep the process alive.
   const clock = new NodeClock();
   const random = new NodeRandom();
   const isSecure = options.tls !== undefined;
@@ -55,7 +57,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const endpoints = endpointsOf(options);
   for (const endpoint of endpoints) {
     if (endpoint === "" || parseAddress(endpointUrl(endpoint, isSecure)).secure || !isSecure) continue;
-    // A mistake in an address must not make the client send anything unencrypted.
+    // A typo in an address must not make the client send anything unencrypted.
     throw badConfig(`${endpoint} is not encrypted, but certificates are given: write wss:// or https://`);
   }
   const speaksEtcd = options.protocol === "etcd";
@@ -77,8 +79,8 @@ async function checkForEtcd(endpoints: readonly string[], options: ConnectOption
 const isWebSocket = (endpoint: string): boolean => /^wss?:/i.test(endpoint);
 
 /**
- * Tries a WebSocket first. If a server refuses it, `/version` tells whether that server is an etcd. If a member of
- * quorate answers there, a proxy in front of it does not forward WebSockets.
+ * Protocol detection. Tries a WebSocket first. If the server rejects it, `/version` shows whether the server is an
+ * etcd. If a quorate member responds there, a proxy in front of it does not forward WebSockets.
  */
 function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined, speaksEtcd: boolean): Dial {
   const network = new WebSocketNetwork({ tls });
@@ -96,7 +98,7 @@ function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined
           (error.details.httpStatus !== undefined || speaksOtherwise(error.cause));
         if (!isWithoutWebSocket) throw error;
         const server = await (await import("./connect-etcd.ts")).serverAt(url, { timeoutMs, signal, tls });
-        // A status from 500 on is temporary: a stopping member sends it.
+        // A 5xx status is transient: a member sends it while it shuts down.
         if (server === "quorate" && Number(error.details.httpStatus) < 500) throw withoutWebSockets(endpoint, error);
         isEtcd = server === "etcd" && options.protocol !== "quorate" && !isWebSocket(endpoint);
         if (!isEtcd) throw error;

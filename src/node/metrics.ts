@@ -1,6 +1,6 @@
 /**
- * Measures a member's process while it runs. The module for the metrics page is loaded with the first request, because
- * most embedding programs never need it. Metrics such as garbage collections begin only then.
+ * Process metrics of a member on Node.js. The module for `/metrics` is loaded on the first scrape, because most
+ * embedding applications never need it. Metrics such as garbage collections are collected only from then on.
  */
 import { statfs } from "node:fs/promises";
 import { monitorEventLoopDelay } from "node:perf_hooks";
@@ -12,7 +12,7 @@ import type { ProcessMetrics } from "./process-metrics.ts";
 const RESOLUTION_MS = 20;
 
 export interface NodeMetricsOptions {
-  /** Returns when the member's certificates expire, in milliseconds since 1970. */
+  /** Returns when the member's certificates expire, as Unix time in milliseconds. */
   readonly expiresAt?: (() => Readonly<Partial<Record<"clients" | "peers", number | undefined>>>) | undefined;
   /** The data directory. */
   readonly dir?: string | undefined;
@@ -21,7 +21,7 @@ export interface NodeMetricsOptions {
 export class NodeMetrics extends MetricsSink {
   readonly #o: NodeMetricsOptions;
   readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
-  /** Figures that take a while to read. So the member reads them after each sample, for the next sample. */
+  /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
   #system = { openFiles: 0, diskFreeBytes: 0, diskBytes: 0 };
   #more: Promise<ProcessMetrics> | undefined;
 
@@ -73,10 +73,10 @@ export class NodeMetrics extends MetricsSink {
   }
 }
 
-/** How late a beat of Node.js's timer came. Node.js reports the time since the last beat, in nanoseconds. */
+/** The lag of one tick of Node.js's timer. Node.js reports the time since the previous tick, in nanoseconds. */
 const lateUs = (beat: number): number => Math.max(0, beat / 1_000 - RESOLUTION_MS * 1_000);
 
-/** 0 for a member in memory, and as long as the directory does not exist. */
+/** 0 for an in-memory member, and while the directory does not exist. */
 async function spaceAt(dir: string | undefined): Promise<Pick<ProcessFigures, "diskFreeBytes" | "diskBytes">> {
   const disk = dir === undefined ? undefined : await statfs(dir).catch(() => undefined);
   if (disk === undefined) return { diskFreeBytes: 0, diskBytes: 0 };

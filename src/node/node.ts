@@ -44,25 +44,26 @@ import { MEMBER_TLS, type MemberTls, openMemberTls } from "./tls.ts";
 
 /** Options of `Node.open()`. */
 export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
-  /** The directory for the data. Default: none, the data is in memory and gone when the node closes. */
+  /** The data directory. Default: none. The data is then kept in memory, and is lost when the node closes. */
   readonly dir?: string | undefined;
   /** The name of this member. Default "default". */
   readonly name?: string | undefined;
   /**
-   * All members of a new cluster, this one included. Default: this member is a cluster of its own, and others can be
-   * added later.
+   * The initial cluster: all members of a new cluster, including this one. Default: a single-member cluster, to which
+   * you can add members later.
    */
   readonly peers?: readonly StaticMember[] | undefined;
-  /** Distinguishes clusters whose members have the same names. Default "quorate-cluster". */
+  /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */
   readonly token?: string | undefined;
   /**
-   * A new member waits until all others have answered. Set this if one of them is lost for good, and if this member has
-   * not run since it was added or replaced: then it waits for 5 seconds only (docs/operations/troubleshooting.md).
+   * A new member waits until all other members have responded. Set this if one of them is permanently lost, and this
+   * member has not run since it was added or replaced. It then waits for only 5 seconds
+   * (docs/operations/troubleshooting.md).
    */
   readonly skipWaitForPeers?: boolean | undefined;
   /**
-   * Joins the running cluster at these endpoints. Add this member's peer address there first, with
-   * `client.members.add()`. While authentication is on, joining needs the name and password of any user.
+   * Joins the running cluster at these endpoints. First add this member's peer address to the cluster, with
+   * `client.members.add()`. While authentication is enabled, joining needs the name and password of any user.
    */
   readonly join?:
     | {
@@ -71,27 +72,27 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
         readonly password?: string | undefined;
       }
     | undefined;
-  /** The certificates of this member, for addresses that begin with `wss://` or `https://`. */
+  /** The TLS certificates of this member, for `wss://` and `https://` addresses. */
   readonly tls?: MemberTls | undefined;
   /**
-   * Allows the client port to listen on other addresses than loopback without asking clients for certificates.
-   * While authentication is off, everybody who reaches that port may read and write everything.
+   * Allows the client port to listen on a non-loopback address without requiring client certificates. While
+   * authentication is disabled, anyone who can reach that port can read and write everything.
    */
   readonly insecure?: boolean | undefined;
   /**
-   * A file with public keys or certificates as PEM, or with a shared secret. Callers may then log in with JSON Web
-   * Tokens that another program has signed. Each token needs the claims `username` and `exp`. Default: members accept
-   * only their own tokens.
+   * A file with PEM public keys or certificates, or with a shared secret. Clients may then authenticate with JSON Web
+   * Tokens signed by another service. Each token needs the claims `username` and `exp`. Default: members accept only
+   * their own tokens.
    */
   readonly jwtKeyFile?: string | undefined;
   /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
   readonly reroute?: Readonly<Record<string, string>> | undefined;
   /**
-   * Gets the member's log. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
-   * one when the member stops by itself with an error.
+   * The member's logger. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
+   * another if the member stops with a fatal error.
    */
   readonly log?: Logger | undefined;
-  /** Ends `Node.open()` with `CANCELLED`, and leaves nothing open. It has no effect once the node is open. */
+  /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -116,13 +117,13 @@ const CLIENT_OPTIONS: Shape<NonNullable<Parameters<Node["client"]>[0]>> = object
 });
 const CLOSE_OPTIONS: Shape<NonNullable<Parameters<Node["close"]>[0]>> = object({ handOver: flag });
 
-/** The module is loaded only for members in memory, because members on a disk do not need its library. */
+/** Loaded lazily, because members with a data directory do not need this module's library. */
 async function memoryDisk(base: World): Promise<Disk> {
   const { MemoryDisk } = await import("../platform/memory-disk.ts");
   return new MemoryDisk({ clock: base.clock, random: base.random });
 }
 
-/** If the error names a command of quorate, says how people type it here. */
+/** If the error mentions a quorate command, rewrites it to the form in which users run it in this installation. */
 function withOwnCommand(error: unknown): unknown {
   if (!StoreError.is(error) || error.details.command === undefined) return error;
   const { code, outcome, details, cause } = error;
@@ -132,8 +133,8 @@ function withOwnCommand(error: unknown): unknown {
 }
 
 /**
- * The default logger. `Node.open` waits for its peers without a limit, so it must not wait in silence. A member must
- * not stop in silence either: later calls fail with `STOPPED`, which does not say why.
+ * The default logger. `Node.open` waits for its peers indefinitely, so it must not wait silently. A member must not
+ * stop silently either: later calls fail with `STOPPED`, which does not say why.
  */
 function warningsOnly(name: string): Logger {
   let last: string | undefined;
@@ -161,7 +162,7 @@ async function joinCluster(options: NodeOptions): Promise<Extract<Bootstrap, { r
   const ownUrl = options.advertisePeerUrl ?? (await reachedAt(parseListenAddress(listenPeerUrl)));
   const isOwn = ({ peerUrls }: Member): boolean => peerUrls.some((url) => isSameAddress(url, ownUrl));
   const { trustedCaFile, certFile, keyFile, insecureSkipVerify } = options.tls ?? {};
-  // Without `certFile`, the certificates are only for the peer port, and clients use no TLS.
+  // Without `certFile`, the certificates are only for the peer port, and clients do not use TLS.
   const tls = certFile === undefined ? undefined : { trustedCaFile, certFile, keyFile, insecureSkipVerify };
   await using client = await connect({ ...join, tls, protocol: "quorate" });
   // The first read is not linearizable: if this is the second member, the cluster has no quorum until this member runs.
@@ -175,7 +176,7 @@ async function joinCluster(options: NodeOptions): Promise<Extract<Bootstrap, { r
 }
 
 /**
- * One member of a cluster, inside this process. An open node keeps the process alive.
+ * An embedded member of a cluster: it runs inside this process. An open node keeps the process alive.
  *
  * @example
  * await using node = await Node.open({ dir: "data" });
@@ -193,8 +194,8 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Opens a member. By default it is a cluster of its own. With `peers` it forms a new cluster with them, and with
-   * `join` it joins a running one. Close the member when you are done, or the process does not end.
+   * Opens a member. By default it forms a single-member cluster. With `peers` it bootstraps a new cluster with them,
+   * and with `join` it joins a running one. Close the member when you are done, or the process does not exit.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
@@ -263,7 +264,7 @@ export class Node implements AsyncDisposable {
       );
       if (signal?.aborted === true) await server.close({ handOver: false });
       throwIfAborted();
-      // A member may also stop by itself, after an error.
+      // A member may also stop by itself, after a fatal error.
       void server.stopped.then(() => metrics.close());
       return new Node(server, base);
     } catch (error) {
@@ -285,24 +286,24 @@ export class Node implements AsyncDisposable {
     return this.#server.name;
   }
 
-  /** The leader that this member follows, or itself. `undefined` if it knows none. */
+  /** The id of the current leader, which may be this member. `undefined` if this member knows no leader. */
   get leader(): MemberId | undefined {
     return this.#server.status().leader;
   }
 
-  /** Where clients reach this member. `undefined` if it does not listen for clients. */
+  /** The URL at which clients reach this member. `undefined` if it does not listen for clients. */
   get clientUrl(): string | undefined {
     return this.#server.clientUrl;
   }
 
-  /** Where other members reach this one. `undefined` if it does not listen for them. */
+  /** The URL at which other members reach this member. `undefined` if it does not listen for peers. */
   get peerUrl(): string | undefined {
     return this.#server.peerUrl;
   }
 
-  /** All members of the cluster that this one knows. */
+  /** All members of the cluster, as known to this member. */
   get members(): readonly Member[] {
-    // Copy the list, because the member itself works with it.
+    // Copy the list, because the member itself uses it.
     return structuredClone(this.#server.members()).map(printable);
   }
 
@@ -312,9 +313,9 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Makes a client of this member that needs no socket. It closes with the node. With `exactlyOnce: false` a write
-   * whose outcome is unknown is not repeated. The client may do everything. With `user` it has only that user's
-   * permissions, and needs no password: use this to test which permissions a program needs.
+   * Creates an in-process client of this member, without a socket. It closes with the node. With `exactlyOnce: false`,
+   * a write whose outcome is unknown is not retried. By default the client has all permissions. With `user`, it has
+   * only that user's permissions, and needs no password: use this to test which permissions an application needs.
    */
   client(options: { readonly exactlyOnce?: boolean | undefined; readonly user?: string | undefined } = {}): Client {
     check(CLIENT_OPTIONS, options);
@@ -330,26 +331,26 @@ export class Node implements AsyncDisposable {
       onClosed: () => this.#clients.delete(client),
     });
     this.#clients.add(client);
-    // A session that opens now would never be revoked.
+    // A session that opened now would never be revoked.
     if (this.#isClosing) void client.host.sessions.revokeAll();
     return client;
   }
 
   /**
-   * Stops the member. It first passes the leadership to another member (unless `handOver` is false), answers the calls
-   * that are under way and saves its state. Safe to call twice.
+   * Shuts the member down gracefully. It transfers leadership to another member (unless `handOver` is false), responds
+   * to the calls in flight and flushes its state. Safe to call twice.
    *
-   * Before that, it frees the locks, leaderships and `present` keys of its own clients. Their signals abort. Functions
-   * that run in `withLock`, `lead` or `initializeOnce` get one second to return. Then the sessions are revoked. Without
-   * a quorum that fails after a few seconds, and the leases expire later. Orphaned sessions, sessions that were opened
-   * with a `lease`, and keys with a `ttl` are not revoked.
+   * Before that, it releases the locks, leaderships and `present` keys of its own clients, whose signals abort.
+   * Functions running in `withLock`, `lead` or `initializeOnce` get one second to return. Then the sessions are
+   * revoked. Without a quorum, revoking fails after a few seconds, and the leases expire later. Orphaned sessions,
+   * sessions that were opened with a `lease`, and keys with a `ttl` are not revoked.
    */
   async close(options: { readonly handOver?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
     this.#isClosing = true;
     const revoking = [...this.#clients].flatMap(({ host }) => host.sessions.revokeAll() ?? []);
     if (revoking.length > 0) await Promise.all(revoking);
-    // Calls under way get their answers while the server drains.
+    // Calls in flight get their responses while the server drains.
     await this.#server.close(options);
     for (const client of [...this.#clients]) await client.close();
   }

@@ -1,6 +1,6 @@
 /**
- * Metrics of the process, under the names that most dashboards use. The usual library for these metrics is not used
- * here: it cannot be stopped, and it crashes if anything was added to `Object.prototype`.
+ * Process metrics, under the names that most dashboards use. The usual library for them is not used, because it cannot
+ * be stopped, and it crashes if anything was added to `Object.prototype`.
  */
 import { constants, monitorEventLoopDelay, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics } from "node:v8";
@@ -23,7 +23,7 @@ const LAGS: readonly [name: string, help: string, read: (of: ReturnType<typeof m
   ["p99", "99th percentile of the", (of) => of.percentile(99)],
 ];
 
-/** Measures until it is closed. */
+/** Collects metrics until it is closed. */
 export class ProcessMetrics {
   readonly #collections = new Histogram(
     "nodejs_gc_duration_seconds",
@@ -46,7 +46,7 @@ export class ProcessMetrics {
     this.#lag.enable();
   }
 
-  /** The delays of the event loop are those since the last call. */
+  /** The event loop delays cover the time since the last call. */
   text(): string {
     const { user, system } = process.cpuUsage();
     const { rss, heapTotal, heapUsed, external } = process.memoryUsage();

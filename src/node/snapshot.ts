@@ -20,7 +20,7 @@ export type { SnapshotSummary } from "../storage/snapshot-file.ts";
 
 /** Options of `saveSnapshot()`. */
 export interface SaveOptions extends SnapshotOptions {
-  /** Called now and then with the bytes written so far, and an estimate of the whole. */
+  /** Called periodically with the bytes written so far, and the estimated total. */
   readonly onProgress?: ((bytes: number, aboutBytes: number) => void) | undefined;
 }
 
@@ -41,11 +41,11 @@ const RESTORE_OPTIONS: Shape<RestoreSnapshotOptions> = object(
 );
 
 /**
- * Saves a member's whole state to `file`. First writes `<file>.part`, reads that file back and verifies it, and only
- * then renames it. After an error, `file` is as it was before.
+ * Backs up a member's whole state to `file`. It writes `<file>.part`, reads that file back and verifies it, and only
+ * then renames it. After an error, `file` is unchanged.
  *
- * Throws the errors of `client.snapshot()`, `SNAPSHOT_CORRUPT` if the disk returned other bytes than were written,
- * `DISK_FAILED`, `DISK_FULL`.
+ * Throws the errors of `client.snapshot()`, `DISK_FAILED`, `DISK_FULL`, and `SNAPSHOT_CORRUPT` if the bytes read back
+ * differ from the bytes written.
  *
  * @example
  * const { revision } = await saveSnapshot(client, "backup.snap");
@@ -73,20 +73,20 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
 }
 
 /**
- * Saves the state of a stopped member from its data directory, for a cluster that has lost its majority. Throws as
- * `saveSnapshot` and `Node.open` do, and `BAD_CONFIG` if the directory has no member's data.
+ * Backs up a stopped member from its data directory, for disaster recovery after a cluster has lost its quorum. Throws
+ * the errors of `saveSnapshot` and `Node.open`, and `BAD_CONFIG` if the directory has no member's data.
  */
 export async function saveStoppedSnapshot(dir: string, file: string, options: SaveOptions = {}): Promise<void> {
   const world = nodeWorld({ dir });
   if ((await probeDataDir(world.disk)) === "empty") {
     throw badConfig(`there is no member in ${dir}`);
   }
-  // This node has no address, so it cannot reach other members. If the cluster has several, it commits nothing.
+  // This node has no address, so it cannot reach other members. In a multi-member cluster, it commits nothing.
   await using node = await Node.open({ dir, name: await nameIn(world) });
   await saveSnapshot(node.client(), file, options);
 }
 
-/** Reads the name that the member has recorded. Without the name, `Node.open` would rename the member. */
+/** Reads the member's stored name. Without it, `Node.open` would rename the member. */
 async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
   const { identity, state, close } = await openDataDir(disk, { checksum });
   try {
@@ -100,8 +100,8 @@ async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
 }
 
 /**
- * Reads a snapshot file to the end, verifies it, and says what it holds. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`,
- * `DISK_FAILED`.
+ * Reads a whole snapshot file, verifies it, and returns a summary of its contents. Throws `SNAPSHOT_CORRUPT`,
+ * `FORMAT_TOO_NEW`, `DISK_FAILED`.
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
@@ -112,30 +112,28 @@ export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
 export interface RestoreSnapshotOptions {
   /** The snapshot file. */
   readonly file: string;
-  /** The data directory to make. It must be absent or empty. */
+  /** The data directory to create. It must be absent or empty. */
   readonly dir: string;
   /** The name of the new member. Default "default". */
   readonly name?: string | undefined;
-  /**
-   * All members of the new cluster. Restore a directory for each of them. Default: the new member is a cluster of its
-   * own.
-   */
+  /** All members of the new cluster. Restore a directory for each of them. Default: a single-member cluster. */
   readonly peers?: readonly StaticMember[] | undefined;
   /**
-   * Distinguishes the new cluster from the old one. It is required with `peers`, and `Node.open()` needs the same one.
+   * The cluster token, which distinguishes the new cluster from the old one. Required with `peers`. Pass the same one
+   * to `Node.open()`.
    */
   readonly token?: string | undefined;
   /**
-   * Added to the snapshot's revision, so that old clients notice the restore. Default 1,000,000,000. With 0 the
-   * revision and the history stay.
+   * Added to the snapshot's revision, so that existing clients notice the restore. Default 1,000,000,000. With 0, the
+   * revision and the history are kept.
    */
   readonly bumpRevision?: number | undefined;
   /**
-   * Whether all older revisions are marked as compacted. You can leave this out: it must be true if `bumpRevision` is
-   * above 0, and false otherwise.
+   * Whether all older revisions are marked as compacted. You can omit this: it must be true if `bumpRevision` is above
+   * 0, and false otherwise.
    */
   readonly markCompacted?: boolean | undefined;
-  /** Leaves out users and roles, so that everybody may do everything. Use it if the password of `root` is lost. */
+  /** Omits users and roles, so that every client has full access. Use it if the password of `root` is lost. */
   readonly withoutUsers?: boolean | undefined;
 }
 
@@ -144,17 +142,17 @@ export interface RestoredMember {
   readonly memberId: MemberId;
   /** The first revision of the new cluster. */
   readonly revision: number;
-  /** The content of the snapshot file. */
+  /** A summary of the snapshot file. */
   readonly snapshot: SnapshotSummary;
 }
 
 /**
- * Makes the data directory of a new member from a snapshot. For a cluster of several, call it for each member with the
- * same file and options. Then open the members as usual. If the process dies half-way, the directory is either empty or
- * complete.
+ * Restores a backup: creates the data directory of a new member from a snapshot. For a multi-member cluster, call it
+ * for each member with the same file and options. Then open the members as usual. If the process crashes midway, the
+ * directory is either empty or complete.
  *
- * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE`, `BAD_CONFIG`, `DISK_FAILED`;
- * nothing has changed then.
+ * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE`, `BAD_CONFIG`, `DISK_FAILED`.
+ * After an error, nothing has changed.
  *
  * @example
  * for (const { name } of peers) {
@@ -177,7 +175,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   return printable({ ...restored, snapshot: printable(restored.snapshot) });
 }
 
-/** Throws if `restoreSnapshot` would refuse this directory. Check all directories before you restore the first. */
+/** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */
 export function requireNewDir(dir: string): Promise<void> {
   return requireEmpty(nodeWorld({ dir }));
 }

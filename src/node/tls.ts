@@ -4,7 +4,7 @@ import type { Logger } from "../platform/log.ts";
 import type { Tls, TlsFiles } from "../transport/node/tls.ts";
 
 /**
- * Paths of a client's certificates, as PEM. The files are read again when they change.
+ * The paths of a client's TLS certificates, in PEM format. The files are reloaded when they change.
  *
  * @example
  * const client = await connect({
@@ -13,43 +13,49 @@ import type { Tls, TlsFiles } from "../transport/node/tls.ts";
  * });
  */
 export interface ClientTls {
-  /** The authorities that members' certificates may come from. Default: those of Node.js. */
+  /** The certificate authorities (CAs) to verify members' certificates against. Default: those of Node.js. */
   readonly trustedCaFile?: string | undefined;
-  /** The client's own certificate, for members that ask for one. */
+  /** The client certificate, for members that require mutual TLS. */
   readonly certFile?: string | undefined;
-  /** The key of `certFile`. */
+  /** The private key of `certFile`. */
   readonly keyFile?: string | undefined;
   /**
-   * Accepts any certificate from members. The connection is encrypted, but somebody in between can pose as a member.
-   * Default false.
+   * Accepts any certificate from members. The connection is encrypted, but a man in the middle can impersonate a
+   * member. Default false.
    */
   readonly insecureSkipVerify?: boolean | undefined;
 }
 
 /**
- * Paths of a member's certificates, as PEM. They apply to addresses that begin with `wss://` or `https://`. The files
- * are read again when they change, and open connections stay.
+ * The paths of a member's TLS certificates, in PEM format. They apply to `wss://` and `https://` addresses. The files
+ * are reloaded when they change, without closing open connections.
  */
 export interface MemberTls {
-  /** The certificate that this member shows to clients. Without `peerCertFile`, other members see it too. */
+  /**
+   * The certificate that this member presents to clients. Without `peerCertFile`, it is presented to other members too.
+   */
   readonly certFile?: string | undefined;
-  /** The key of `certFile`. */
+  /** The private key of `certFile`. */
   readonly keyFile?: string | undefined;
   /**
-   * The authorities that clients' certificates may come from. Without `peerTrustedCaFile`, they apply to members too.
+   * The certificate authorities (CAs) to verify client certificates against. Without `peerTrustedCaFile`, they apply to
+   * members too.
    */
   readonly trustedCaFile?: string | undefined;
-  /** Whether clients need a certificate. Default: true if there is a `trustedCaFile`. */
+  /** Whether clients must present a certificate (mutual TLS). Default: true if there is a `trustedCaFile`. */
   readonly clientCertAuth?: boolean | undefined;
-  /** The certificate that this member shows to other members. Default `certFile`. */
+  /** The certificate that this member presents to other members. Default `certFile`. */
   readonly peerCertFile?: string | undefined;
-  /** The key of `peerCertFile`. Without `peerCertFile`, `keyFile` applies. */
+  /** The private key of `peerCertFile`. Without `peerCertFile`, `keyFile` applies. */
   readonly peerKeyFile?: string | undefined;
-  /** The authorities that other members' certificates may come from. Default `trustedCaFile`. */
+  /** The certificate authorities (CAs) to verify other members' certificates against. Default `trustedCaFile`. */
   readonly peerTrustedCaFile?: string | undefined;
-  /** Whether other members need a certificate. Default: true if there is a `peerTrustedCaFile` or `trustedCaFile`. */
+  /**
+   * Whether other members must present a certificate. Default: true if there is a `peerTrustedCaFile` or
+   * `trustedCaFile`.
+   */
   readonly peerClientCertAuth?: boolean | undefined;
-  /** Accepts any certificate from other members. Then only the cluster secret proves who they are. Default false. */
+  /** Accepts any certificate from other members. Only the cluster secret then authenticates them. Default false. */
   readonly insecureSkipVerify?: boolean | undefined;
 }
 
@@ -72,14 +78,14 @@ export const MEMBER_TLS: Shape<MemberTls> = object({
   insecureSkipVerify: flag,
 });
 
-/** The rules at one of a member's ports. */
+/** The TLS settings of one of a member's ports. */
 export interface ListenerTls {
   readonly files: TlsFiles;
-  /** Whether callers need a certificate. */
+  /** Whether callers must present a certificate. */
   readonly asks: boolean;
 }
 
-/** The rules for each port that has a certificate. Throws `BAD_CONFIG` if options contradict each other. */
+/** The TLS settings of each port that has a certificate. Throws `BAD_CONFIG` if options contradict each other. */
 export function listenersOf(tls: MemberTls = {}): { readonly clients?: ListenerTls; readonly members?: ListenerTls } {
   const { certFile, keyFile, trustedCaFile, clientCertAuth } = tls;
   const clients = listenerOf({ certFile, keyFile, trustedCaFile }, clientCertAuth, "");
@@ -111,7 +117,7 @@ function requirePair({ certFile, keyFile }: TlsFiles, name: (field: string) => s
   throw badConfig(`${name(given)} needs ${name(missing)} too`);
 }
 
-/** `expiresAt` returns when the certificates expire, in milliseconds since 1970. */
+/** `expiresAt` returns when the certificates expire, as Unix time in milliseconds. */
 export async function openMemberTls(
   given: MemberTls,
   log: Logger,
@@ -123,7 +129,7 @@ export async function openMemberTls(
       ? undefined
       : { credentials: new CertificateFiles(listener.files, log), asksCertificates: listener.asks };
   const [ofClients, ofMembers] = [open(clients), open(members)];
-  // A member without a certificate may still connect to members that have one, and must verify theirs.
+  // A member without a certificate may still dial members that have one, and must verify their certificates.
   const dialling =
     ofMembers?.credentials ??
     new CertificateFiles({ trustedCaFile: given.peerTrustedCaFile ?? given.trustedCaFile }, log);

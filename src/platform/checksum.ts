@@ -1,2 +1,2 @@
-/** CRC-32 (IEEE). `previous` is the checksum of the bytes before these. */
+/** CRC-32 (IEEE). `previous` is the checksum of the preceding bytes. */
 export type Checksum = (bytes: Uint8Array, previous?: number) => number;

@@ -3,14 +3,17 @@ export interface Timer {
 }
 
 export interface Clock {
-  /** Milliseconds from an arbitrary origin. Never goes back, and counts pauses of the process. */
+  /** Monotonic time in milliseconds, from an arbitrary origin. It includes pauses of the process. */
   now(): number;
-  /** Milliseconds since 1970, for logs, ids and the age of tokens only; may jump. */
+  /** Unix time in milliseconds, which may jump. Only for logs, ids and the age of tokens. */
   wallNow(): number;
   /** If the timer fires late, data that has already arrived is handled before `callback`. */
   after(ms: number, callback: () => void): Timer;
   every(ms: number, callback: () => void): Timer;
-  /** Runs `callback` after the data that has already arrived. Long work calls this between its slices. */
+  /**
+   * Runs `callback` after the data that has already arrived is handled. Long work calls this to yield between its
+   * slices.
+   */
   defer(callback: () => void): void;
 }
 
@@ -18,7 +21,10 @@ export function sleep(clock: Clock, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve));
 }
 
-/** Implements `Clock.every`. After a late call, the next wait is shorter. Several missed calls become one. */
+/**
+ * Implements `Clock.every` at a fixed rate. After a late call, the next wait is shorter. Missed calls are coalesced
+ * into one.
+ */
 export function steady(clock: Pick<Clock, "now" | "after">, ms: number, callback: () => void): Timer {
   let due = clock.now() + ms;
   let isCancelled = false;
@@ -39,12 +45,12 @@ export function steady(clock: Pick<Clock, "now" | "after">, ms: number, callback
   };
 }
 
-/** A power of two, so that the steps add up without a rounding error. */
+/** A power of two, so that the steps add up without rounding errors. */
 const PATIENCE_STEPS = 8;
 
 /**
- * A timer that does not count long pauses of this process. Use it to wait for answers, because a paused process cannot
- * receive any. For deadlines use `after`.
+ * A timeout that does not count long pauses of this process. Use it to wait for responses, because a paused process
+ * cannot receive any. For deadlines use `after`.
  */
 export function patience(clock: Clock, ms: number, callback: () => void): Timer {
   let steps = 0;
@@ -57,7 +63,7 @@ export function patience(clock: Clock, ms: number, callback: () => void): Timer 
   return timer;
 }
 
-/** A clock whose timers all end with its owner. */
+/** A clock whose timers are all cancelled when its owner closes. */
 export class OwnedClock implements Clock {
   readonly #clock: Clock;
   readonly #timers = new Set<Timer>();

@@ -1,8 +1,8 @@
 /**
- * The disk of a member: databases like LevelDB's, and small files. Paths are relative and use "/".
- * test/unit/conformance/disk.ts tests the disk of Node.js and the one in memory.
+ * The disk interface of a member: LevelDB-style databases, and small files. Paths are relative and use "/".
+ * test/unit/conformance/disk.ts tests both the Node.js and the in-memory implementation.
  *
- * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may be on the disk.
+ * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may have reached the disk.
  */
 export type DatabaseOp =
   | { readonly kind: "put"; readonly key: Uint8Array; readonly value: Uint8Array }
@@ -26,32 +26,32 @@ export interface DatabaseSnapshot {
 }
 
 export interface DatabaseWriter {
-  /** Copies key and value: the caller may use the arrays again. */
+  /** Copies key and value, so the caller may reuse the arrays. */
   put(key: Uint8Array, value: Uint8Array): void;
   del(key: Uint8Array): void;
-  /** Lets other work run. Await it now and then while you add thousands of operations. */
+  /** Yields to the event loop. Await it regularly while you add thousands of operations. */
   turn(): Promise<void>;
-  /** Writes all operations or none, and ends the writer. With `sync`, resolves once they are on stable storage. */
+  /** Writes all operations atomically, and closes the writer. With `sync`, resolves once they are on stable storage. */
   write(options: { readonly sync: boolean }): Promise<void>;
-  /** Ends the writer without writing. */
+  /** Closes the writer without writing. */
   abandon(): Promise<void>;
 }
 
 export interface Database {
-  /** Writes all of `ops` or none. With `sync`, resolves once they are on stable storage. */
+  /** Writes `ops` atomically. With `sync`, resolves once they are on stable storage. */
   batch(ops: readonly DatabaseOp[], options: { readonly sync: boolean }): Promise<void>;
   /** For a batch of many operations. */
   writer(): DatabaseWriter;
   getSync(key: Uint8Array): Uint8Array | undefined;
   iterate(range: RangeOptions): DatabaseIterator;
   snapshot(): DatabaseSnapshot;
-  /** Bytes on disk, roughly. */
+  /** The approximate size on disk, in bytes. */
   sizeBytes(): Promise<number>;
-  /** Bytes on disk between two keys, roughly. Deleted records count until LevelDB has dropped them. */
+  /** The approximate size on disk of a key range, in bytes. Deleted records count until LevelDB has compacted them. */
   storedBytes(gte: Uint8Array, lt: Uint8Array): Promise<number>;
   /**
-   * Rewrites the records between two keys, and drops deleted and overwritten ones. If it is called again
-   * meanwhile, for any database of the process, the second call waits. Readers see no change.
+   * Rewrites the records of a key range, and drops deleted and overwritten ones. Compactions run one at a time, across
+   * all databases of the process. Readers see no change.
    */
   compact(gte: Uint8Array, lt: Uint8Array): Promise<void>;
   close(): Promise<void>;
@@ -59,11 +59,11 @@ export interface Database {
 
 /** Reads the synced records of a database that may be closed. Their keys must be consecutive numbers. */
 export interface DatabaseLog {
-  /** The database's size on the disk, roughly. */
+  /** The database's approximate size on disk. */
   readonly bytes: number;
   /**
    * Reads `length` bytes of a record, beginning at offset `from`. `undefined` if they are not there. They are not
-   * verified, so the caller must check them against a checksum of its own.
+   * verified, so the caller must check them against its own checksum.
    */
   getSync(key: Uint8Array, from: number, length: number): Uint8Array | undefined;
   /** Closes the file until the next read. Each read leaves it open. */
@@ -78,35 +78,35 @@ export interface DiskFile {
   close(): Promise<void>;
 }
 
-/** Lasts until it is closed or its process ends. */
+/** Held until it is closed or its process exits. */
 export interface DiskLock {
   close(): Promise<void>;
 }
 
 export interface Disk {
   /**
-   * Locks the disk for one member. Rejects with `DATA_DIR_IN_USE` while another member has the lock, in any process.
-   * `list` leaves out the lock's files.
+   * Locks the disk for one member. Rejects with `DATA_DIR_IN_USE` while another member holds the lock, in any process.
+   * `list` omits the lock's files.
    */
   lock(): Promise<DiskLock>;
   /**
-   * After a crash, a new database is there whole or not at all. Opening also makes durable what an earlier process left
-   * unsynced.
+   * Creation is atomic: after a crash, a new database exists completely or not at all. Opening also makes durable the
+   * writes that an earlier process left unsynced.
    *
    * Rejects with `DATA_DIR_IN_USE` if another process has the database open. Without `create`, rejects with
    * `DISK_FAILED` (`details.reason` is "missing") if it does not exist. With `isNew`, this process has just written all
-   * files, so they are not checked.
+   * files, so they are not verified.
    */
   openDatabase(
     path: string,
     options: { readonly create: boolean; readonly writeBufferBytes?: number; readonly isNew?: boolean },
   ): Promise<Database>;
   /**
-   * Reads a database without opening it, because opening writes all records again, as tables. `undefined` if it already
-   * has tables: then open it.
+   * Reads a database without opening it, because opening rewrites all records as tables. `undefined` if it already has
+   * tables: then open it.
    */
   openLog(path: string): Promise<DatabaseLog | undefined>;
-  /** `create` makes the file with its size, and syncs it and its directory. */
+  /** `create` creates the file with its size, and fsyncs it and its directory. */
   openFile(path: string, options: { readonly create: boolean; readonly sizeBytes?: number }): Promise<DiskFile>;
   exists(path: string): Promise<boolean>;
   /** The names directly below `path`. Empty if it does not exist. */

@@ -1,4 +1,4 @@
-/** A structured logger. A pino logger fits. */
+/** A structured logger. A pino logger is compatible. */
 export interface Logger {
   debug(fields: object, message: string): void;
   info(fields: object, message: string): void;

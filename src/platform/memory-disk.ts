@@ -1,8 +1,9 @@
 /**
- * A disk in memory, for the simulator and for members without a directory. `live` is what readers see, `kept` what
- * survives a power cut. Each call completes in a later turn of the given clock.
+ * An in-memory disk with fault injection, for the simulator and for members without a data directory. `live` is what
+ * readers see, and `kept` is what survives a power loss. Each call completes in a later event loop iteration of the
+ * given clock.
  *
- * `crash` simulates a power cut, and `release` the death of the process alone. After either of them, calls on old
+ * `crash` simulates a power loss, and `release` a crash of the process alone. After either of them, calls on old
  * handles never settle and change nothing.
  */
 import { EmptyBTree } from "sorted-btree";
@@ -23,19 +24,19 @@ import type {
 } from "./disk.ts";
 import type { Random } from "./random.ts";
 
-/** Keys are byte strings. A clone is free until one of the two changes. */
+/** Keys are byte strings. Clones are copy-on-write. */
 type Tree = import("sorted-btree").default<string, Uint8Array>;
 
 /** The library's default export differs between Node.js, bundlers and test runners, so clone an empty tree. */
 const emptyTree = (): Tree => EmptyBTree.clone();
 
-/** Milliseconds, or a range from which to draw them. */
+/** Milliseconds, or a range to pick them from at random. */
 export type Latency = number | readonly [number, number];
 
 export interface MemoryDiskOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** For reading, listing and opening. Default 0: on the clock's next turn. */
+  /** For reading, listing and opening. Default 0: in the next event loop iteration. */
   readonly readMs?: Latency;
   /** For writes without `sync`. Default 0. */
   readonly writeMs?: Latency;
@@ -43,45 +44,45 @@ export interface MemoryDiskOptions {
   readonly syncMs?: Latency;
 }
 
-/** Which unsynced writes survive a power cut: none, the oldest, some, or one of these three at random. */
+/** Which unsynced writes survive a power loss: none, the oldest, a random subset, or one of these three at random. */
 export type KeepUnsynced = "none" | "prefix" | "holes" | "any";
 
 export interface CrashOptions {
   readonly keepUnsynced?: KeepUnsynced;
-  /** Surviving writes to files are cut off at a random byte. Default: decided at random. */
+  /** Torn writes: surviving writes to files are truncated at a random byte. Default: decided at random. */
   readonly tear?: boolean;
 }
 
-/** A call that is under way or not synced yet. */
+/** A call that is in flight or not synced yet. */
 interface DiskEffect {
   /** Makes the change visible to readers. Undefined once it is. */
   show: (() => void) | undefined;
-  /** Makes the change survive a power cut. `part` in (0, 1]: how much of a write to a file survives. */
+  /** Makes the change durable. `part` in (0, 1]: the fraction of a write to a file that survives. */
   readonly keep: (whole: boolean, part: number) => void;
   readonly tearable: boolean;
   /** The changed file or database. Undefined if the call creates, renames or removes something. */
   readonly item: object | undefined;
 }
 
-/** With more unsynced writes than this, the oldest reach the disk, as in a real kernel. */
+/** With more unsynced writes than this, the oldest are written back, as in a real kernel. */
 const UNSYNCED_MAX = 64;
 
 class DatabaseItem {
   readonly kind = "database";
   live: Tree = emptyTree();
   kept: Tree = emptyTree();
-  /** For each key, the number of the last operation in `kept`. An older operation must not undo it. */
+  /** For each key, the sequence number of the last operation in `kept`. An older operation must not undo it. */
   readonly order = new Map<string, number>();
   bytes = 0;
   busyUntil = 0;
-  /** The process that has it open, as a number of `MemoryDisk.life`. */
+  /** The process that has it open, as a value of `MemoryDisk.life`. */
   openIn: number | undefined;
   /** Some of its files are missing. */
   damaged = false;
-  /** True if the database was opened again after a write. LevelDB then has the records in tables. */
+  /** True if the database was reopened after a write. LevelDB then has the records in tables. */
   hasTables = false;
 
-  /** What a power cut would leave. */
+  /** A copy of the state that would survive a power loss. */
   copy(): DatabaseItem {
     const copy = new DatabaseItem();
     copy.kept = this.kept.clone();
@@ -125,7 +126,7 @@ class FileItem {
     this.kept = new Uint8Array(size);
   }
 
-  /** What a power cut would leave. */
+  /** A copy of the state that would survive a power loss. */
   copy(): FileItem {
     const copy = new FileItem(0);
     copy.kept = this.kept.slice();
@@ -150,14 +151,14 @@ function written(file: Uint8Array, position: number, bytes: Uint8Array): Uint8Ar
   return target;
 }
 
-/** The result of every call of a dead process. */
+/** The result of every call of a crashed process. */
 const never: Promise<never> = new Promise(() => {});
 
 const within = (path: string, above: string): boolean => above === "" || path === above || path.startsWith(`${above}/`);
 const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf("/")));
 
 export class MemoryDisk implements Disk {
-  /** Called when a changing call begins and when it completes, so that a test can cut the power there. */
+  /** Called when a mutating call begins and when it completes, so that a test can inject a power loss there. */
   onStep: ((what: string, path: string) => void) | undefined;
 
   readonly #clock: Clock;
@@ -165,14 +166,14 @@ export class MemoryDisk implements Disk {
   readonly #latency: { readonly read: Latency; readonly write: Latency; readonly sync: Latency };
   #names = new Map<string, DiskItem>();
   #keptNames = new Map<string, DiskItem>();
-  /** Calls under way and unsynced ones, in the order in which they began. */
+  /** In-flight and unsynced calls, in the order in which they began. */
   #effects = new Set<DiskEffect>();
   #unsynced: DiskEffect[] = [];
   /** @internal The number of the current process. `crash` and `release` begin the next one. */
   life: number = 1;
-  /** The process that has the disk's lock. */
+  /** The process that holds the disk's lock. */
   #lockedIn: number | undefined;
-  /** @internal The number of the last write to a database. */
+  /** @internal The sequence number of the last write to a database. */
   sequence: number = 0;
   #held: (() => void)[] | undefined;
   #stallEnds = 0;
@@ -186,7 +187,7 @@ export class MemoryDisk implements Disk {
     this.#latency = { read: readMs, write: writeMs, sync: syncMs };
   }
 
-  /** A power cut. Unsynced changes are lost, or some survive. The disk can be opened again at once. */
+  /** Simulates a power loss. Unsynced changes are lost, or some survive. The disk can be reopened at once. */
   crash(options: CrashOptions = {}): void {
     const requested = options.keepUnsynced ?? "any";
     const keep =
@@ -211,7 +212,7 @@ export class MemoryDisk implements Disk {
     this.#begin();
   }
 
-  /** `kill -9`: releases locks. Each call under way happens or not. Nothing becomes durable. */
+  /** Simulates `kill -9`: releases locks. Each call in flight may or may not take effect. Nothing becomes durable. */
   release(): void {
     for (const effect of this.#effects) {
       if (effect.show === undefined) continue;
@@ -225,8 +226,8 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Remembers what a power cut would leave now. The returned function puts that back, as the snapshot of a virtual
-   * machine does. Call it while no process runs.
+   * Takes a checkpoint of the durable state. The returned function rolls the disk back to it, like restoring the
+   * snapshot of a virtual machine. Call it while no process runs.
    */
   remember(): () => void {
     const copied = (names: ReadonlyMap<string, DiskItem>): Map<string, DiskItem> =>
@@ -238,7 +239,7 @@ export class MemoryDisk implements Disk {
     };
   }
 
-  /** Holds back the end of all calls: for `how` milliseconds, or from a call with `true` until one with `false`. */
+  /** Stalls the completion of all calls: for `how` milliseconds, or from a call with `true` until one with `false`. */
   stall(how: boolean | number): void {
     if (typeof how === "number") {
       this.#stallEnds = Math.max(this.#stallEnds, this.#clock.now() + how);
@@ -254,17 +255,17 @@ export class MemoryDisk implements Disk {
     for (const complete of held) this.#clock.defer(complete);
   }
 
-  /** After `afterBytes` more bytes, writes fail with `DISK_FULL`. `undefined` makes room again. */
+  /** After `afterBytes` more bytes, writes fail with `DISK_FULL`. `undefined` removes the limit. */
   fillUp(afterBytes: number | undefined): void {
     this.#spaceLeft = afterBytes ?? Infinity;
   }
 
-  /** The next write at or below `path` fails. It may have happened or not. */
+  /** The next write at or below `path` fails. It may or may not take effect. */
   failNextWrite(code: "DISK_FAILED" | "DISK_FULL" = "DISK_FAILED", path: string = ""): void {
     this.#failing = { code, path };
   }
 
-  /** Changes one bit of a stored value or file at or below `path`, and returns where. Undefined if there is none. */
+  /** Flips one bit of a stored value or file at or below `path`, and returns where. Undefined if there is none. */
   flip(path: string = ""): string | undefined {
     const found = [...this.#names].filter(([name, item]) => within(name, path) && sizeOf(item) > 0);
     if (found.length === 0) return undefined;
@@ -317,7 +318,7 @@ export class MemoryDisk implements Disk {
       }
       item.openIn = this.life;
       item.hasTables ||= item.live.size > 0;
-      // Opening a LevelDB also syncs its log and the names beside it.
+      // Opening a LevelDB database also syncs its log and the directory entries beside it.
       this.sync(undefined);
       this.sync(item);
       return new MemoryDatabase(this, path, item);
@@ -398,7 +399,7 @@ export class MemoryDisk implements Disk {
       keep: (whole) => {
         for (const [name, item] of [...this.#keptNames]) {
           if (!within(name, path)) continue;
-          // In a power cut, only some of the files may be gone. Directories go last.
+          // After a power loss, only some of the files may be gone. Directories are removed last.
           if (whole) this.#keptNames.delete(name);
           else if (item.kind !== "directory" && this.#random.next() < 0.5) {
             if (item.kind === "database" && this.#random.next() < 0.5) item.damaged = true;
@@ -434,12 +435,12 @@ export class MemoryDisk implements Disk {
     });
   }
 
-  /** @internal True if at most one call is under way or unsynced. */
+  /** @internal True if at most one call is in flight or unsynced. */
   get isSettled(): boolean {
     return this.#effects.size <= 1;
   }
 
-  /** @internal Syncs the file or, without `item`, the changes of names. */
+  /** @internal Syncs the file or, without `item`, the changes to directory entries. */
   sync(item: DiskItem | undefined): void {
     for (const effect of [...this.#unsynced]) {
       if (effect.item !== item) continue;
@@ -499,7 +500,7 @@ export class MemoryDisk implements Disk {
     return latency[0] + this.#random.next() * (latency[1] - latency[0]);
   }
 
-  /** Runs `complete` when the call is over, if its process still lives. Calls on one item complete in order. */
+  /** Runs `complete` after the call's latency, if its process is still alive. Calls on one item complete in order. */
   #later(latency: Latency, item: { busyUntil: number } | undefined, complete: () => void): void {
     const life = this.life;
     const now = this.#clock.now();
@@ -549,7 +550,7 @@ export class MemoryDisk implements Disk {
       };
       this.#effects.add(effect);
       const fail = (code: "DISK_FAILED" | "DISK_FULL"): void => {
-        // A failed write may have happened or not.
+        // A failed write may or may not take effect.
         if (this.#random.next() < 0.5) {
           effect.show?.();
           effect.show = undefined;
@@ -581,7 +582,7 @@ export class MemoryDisk implements Disk {
         effect.show?.();
         effect.show = undefined;
         if (level === "sync") {
-          // Syncing a directory also keeps all earlier changes of names.
+          // Syncing a directory also persists all earlier changes to directory entries.
           if (item === undefined) this.sync(undefined);
           steps.keep(true, 1);
           this.#effects.delete(effect);
@@ -603,7 +604,7 @@ export class MemoryDisk implements Disk {
 interface ChangeSteps {
   readonly check?: () => void;
   readonly show: () => void;
-  /** `whole`: the call has completed. False if the power cut came before its end, or before a sync. */
+  /** `whole`: the call has completed. False if the power loss came before its completion, or before a sync. */
   readonly keep: (whole: boolean, part: number) => void;
   readonly tearable?: boolean;
 }
@@ -623,7 +624,7 @@ function taken(path: string): StoreError {
   return new StoreError("DISK_FAILED", { message: `quorate: ${path} exists`, details: { path, reason: "exists" } });
 }
 
-/** An open database or file. It ends with its process. */
+/** An open database or file. The handle dies with its process. */
 abstract class OpenItem<I extends DatabaseItem | FileItem> {
   protected readonly host: MemoryDisk;
   protected readonly path: string;

@@ -1,7 +1,7 @@
 /**
- * An `await` of a settled promise does not yield to the event loop. So a loop over buffered results, or a loop that
- * polls an embedded member, would starve timers and sockets: leases expire, and the member misses its heartbeats. Code
- * that can give a result without I/O first checks the time slice:
+ * Time slicing. An `await` of a settled promise does not yield to the event loop. So a loop over buffered results, or a
+ * loop that polls an embedded member, would starve timers and sockets: leases expire, and the member misses its
+ * heartbeats. Code that can return a result without I/O first checks the time slice:
  *
  *    if (slice.isOver()) await slice.next();
  */
@@ -10,7 +10,7 @@ import type { Clock } from "./clock.ts";
 
 const SLICE_MS = 5;
 
-/** One for each clock, because a loop may make a new client or iterator in each of its rounds. */
+/** One for each clock, because a loop may create a new client or iterator in each iteration. */
 const slices = new WeakMap<Clock, TimeSlice>();
 
 export class TimeSlice {
@@ -49,7 +49,7 @@ export class TimeSlice {
       this.#endsAt = undefined;
       this.#next = undefined;
       if (waiting === undefined) return;
-      // The work that resumes now counts for the new slice.
+      // The work that resumes now counts toward the new slice.
       this.#begin();
       waiting.resolve();
     });

@@ -1,4 +1,4 @@
-/** Everything that a member needs from its surroundings: from Node.js, or from the simulator. */
+/** Everything that a member needs from its environment, provided by Node.js or by the simulator. */
 import type { Checksum } from "./checksum.ts";
 import type { Clock } from "./clock.ts";
 import type { Disk } from "./disk.ts";
@@ -6,23 +6,23 @@ import type { Logger } from "./log.ts";
 import type { Passwords } from "./passwords.ts";
 import type { Random } from "./random.ts";
 
-/** The member's web page, as the build has made it. */
+/** The member's web UI, as built. */
 export interface PageFile {
   readonly html: Uint8Array;
   /** `html`, compressed with gzip. */
   readonly gzip: Uint8Array;
-  /** Which scripts and styles a browser may run: those in the page, by their hashes. */
+  /** The Content Security Policy for scripts and styles: it allows only those in `html`, by their hashes. */
   readonly policy: string;
 }
 
 export interface World {
-  /** Undefined: this build has no page. */
+  /** Undefined if this build has no web UI. */
   readonly loadPage?: (() => Promise<PageFile | undefined>) | undefined;
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * 8 bytes, the seed of hash tables. Default: from `random`. The simulator has a separate source, so that a seed does
-   * not change its other random numbers.
+   * 8 bytes, the seed of hash tables. Default: from `random`. The simulator has a separate source, so that drawing a
+   * seed does not change its other random numbers.
    */
   readonly hashSeed?: () => Uint8Array;
   readonly disk: Disk;
@@ -33,7 +33,7 @@ export interface World {
   /** Returns the claims of a JSON Web Token that has a valid signature. Default: no such token is accepted. */
   readonly readJwt?: ((token: string) => Readonly<Record<string, unknown>> | undefined) | undefined;
   readonly log: Logger;
-  /** What people type instead of `quorate` on this machine, such as `cd /app && npx quorate`. Default: `quorate`. */
+  /** What users run instead of `quorate` on this host, such as `cd /app && npx quorate`. Default: `quorate`. */
   readonly ownCommand?: string | undefined;
   /** Memory that this process may use. Default: unknown. */
   readonly memoryBytes?: number | undefined;

@@ -1,21 +1,24 @@
-/** How a client reaches a server: over a socket, or in process. */
+/** A channel: a client's connection to one server, over a socket or in process. */
 import type { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { RangeRequest, Request } from "./requests.ts";
 import type { RangeResult, Response, ResultOf } from "./responses.ts";
 import type { ObserveRequest, WatchRequest, WatchResponse } from "./watch.ts";
 
-/** Identifies a write of a client. A write that is sent twice with the same id is applied once (design section 7). */
+/**
+ * Identifies a client's write for deduplication. A write that is sent twice with the same id is applied once (thesis
+ * 6.3; design section 7).
+ */
 export interface OperationId {
-  /** The client's id, from the answer to a `register` request. */
+  /** The client's id, from the response to a `register` request. */
   readonly clientId: number;
-  /** Counts the client's writes, from 1. */
+  /** The write's sequence number, starting at 1. */
   readonly sequence: number;
-  /** The client no longer needs the results of its writes below this number. */
+  /** The client no longer needs the results of its writes below this sequence number. */
   readonly lowestUnacknowledged: number;
 }
 
-/** The leader that a member follows. If two members name different leaders, the one with the higher term is right. */
+/** The leader that a member follows. If two members report different leaders, the higher term wins. */
 export interface LeaderChange {
   readonly term: number;
   /** Undefined if the member knows no leader. */
@@ -23,14 +26,14 @@ export interface LeaderChange {
 }
 
 export interface CallOptions {
-  /** Milliseconds that the server may take. After that it answers with an error. */
+  /** The server-side timeout in milliseconds. After it, the server responds with an error. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Set for a write that must apply once. Without it, each attempt may apply, as in etcd. */
+  /** Set for an exactly-once write. Without it, each attempt may be applied, as in etcd. */
   readonly operation?: OperationId | undefined;
   /**
-   * The bytes of the request, if it came over a socket. They go into the log unchanged, and are valid only in this turn
-   * of the event loop.
+   * The encoded request, if it came over a socket. These bytes go into the log unchanged, and are valid only in this
+   * iteration of the event loop.
    */
   readonly encoded?: Uint8Array | undefined;
   /** The caller's "host:port", if the request came over a socket. */
@@ -39,26 +42,26 @@ export interface CallOptions {
 
 export interface WatchStreamOptions {
   /**
-   * If the member has known no leader for some time, it refuses or ends the watch with `NO_LEADER` (etcd-semantics
+   * If the member has had no leader for some time, it rejects or cancels the watch with `NO_LEADER` (etcd-semantics
    * 4.10).
    */
   readonly requireLeader?: boolean | undefined;
-  /** An etcd client reads the watch, so progress is reported only when etcd would report it. */
+  /** Set if an etcd client reads the watch. Progress is then reported only when etcd would report it. */
   readonly asEtcd?: boolean | undefined;
   /**
    * Watchers without `progressNotify` get a progress notification if automatic compaction would otherwise pass the
    * revision at which their client resumes (docs/internals/decisions/0034).
    */
   readonly unrequestedProgress?: boolean | undefined;
-  /** How many bytes the server may send before the client has consumed them. */
+  /** The flow control window: how many bytes the server may send before the client has consumed them. */
   readonly windowBytes?: number | undefined;
 }
 
-/** Gets the messages of a watch stream. No method is called before `Channel.watch` has returned. */
+/** Receives the messages of a watch stream. No method is called before `Channel.watch` has returned. */
 export interface WatchReceiver {
-  /** The message takes `bytes` of the window, until `WatchStream.consumed` gives them back. */
+  /** The message occupies `bytes` of the window until `WatchStream.consumed` releases them. */
   receive(response: WatchResponse, bytes: number): void;
-  /** Called once when the stream has ended, except after `WatchStream.close`. */
+  /** Called once when the stream terminates, except after `WatchStream.close`. */
   ended(error: StoreError): void;
 }
 
@@ -72,7 +75,7 @@ export interface WatchStream {
 export const WATCH_WINDOW_BYTES: number = 1 << 20;
 
 export interface WatchOutlet {
-  /** False if events must wait until `ServedWatch.resume`. Other messages may always be sent. */
+  /** Backpressure: false if events must wait until `ServedWatch.resume`. Other messages may always be sent. */
   readonly writable: boolean;
   send(response: WatchResponse): void;
   ended(error: StoreError): void;
@@ -85,17 +88,17 @@ export interface ServedWatch {
   close(): void;
 }
 
-/** The message of calls after `Channel.close`. */
+/** The error message for calls after `Channel.close`. */
 export const CLOSED = "quorate: the client is closed";
 
 export interface Channel {
   /**
    * Rejects with a `StoreError` whose `outcome` covers only this attempt: "rejected" if the request was never sent or
-   * the server refused it, "unknown" if the connection ended before the answer.
+   * the server rejected it, "unknown" if the connection closed before the response.
    */
   call<Q extends Request>(request: Q, options: CallOptions): Promise<Response<ResultOf<Q>>>;
   /**
-   * Only channels within a process have this method. It answers a serializable read of one key at once, or returns
+   * Only in-process channels have this method. It serves a serializable read of one key synchronously, or returns
    * `undefined` if the caller must use `call`. Throws the errors of `call`.
    */
   answerNow?(request: RangeRequest): Response<RangeResult> | undefined;

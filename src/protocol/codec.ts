@@ -1,6 +1,6 @@
 /**
- * The messages between client and server, as bytes. Each message is a msgpack array, in which the position of a value
- * tells its field (fields.ts). Only append to these arrays: tests compare them with recorded bytes
+ * The wire codec for messages between client and server. Each message is a msgpack array, in which a value's position
+ * identifies its field (fields.ts). Only append to these arrays: tests compare them with recorded bytes
  * (test/golden/protocol). Decoded keys and values are copies, except in a put.
  */
 import { EMPTY } from "../base/bytes.ts";
@@ -47,8 +47,8 @@ const outcome = oneOf(OUTCOME, "outcome");
 const eventType = oneOf(EVENT, "event");
 
 /**
- * The returned bytes are valid only in this turn of the event loop. Throws `TOO_MANY_OPS` for a txn nested too deeply,
- * `INVALID_SORT_OPTION` or `INVALID_REQUEST`.
+ * The returned bytes are valid only in this iteration of the event loop. Throws `TOO_MANY_OPS` for a txn that is nested
+ * too deeply, `INVALID_SORT_OPTION` or `INVALID_REQUEST`.
  */
 export function encodeRequest(request: Request): Uint8Array {
   try {
@@ -59,7 +59,7 @@ export function encodeRequest(request: Request): Uint8Array {
   }
 }
 
-/** A request, or a command of the log. Throws `RangeError`. */
+/** Encodes a request, or a command for the log. Throws `RangeError`. */
 export function encodeMessage<M extends { readonly kind: string }>(messages: Messages<M>, message: M): Uint8Array {
   return writeRequest(message) ?? pack(messages.write(message));
 }
@@ -72,8 +72,8 @@ function whole<T>(source: Uint8Array, start: number, form: { read(from: MsgpackR
 }
 
 /**
- * The key and the value of a put are views of `source`, because a member writes them to its log in the same turn.
- * Throws `INVALID_REQUEST` for malformed bytes.
+ * The key and value of a put are views of `source`, because a member writes them to its log in the same iteration of
+ * the event loop. Throws `INVALID_REQUEST` for malformed bytes.
  */
 export function decodeRequest(source: Uint8Array, start: number = 0): Request {
   try {
@@ -83,7 +83,7 @@ export function decodeRequest(source: Uint8Array, start: number = 0): Request {
   }
 }
 
-/** Returns a deep copy, with the same checks as for a request from a socket. Throws the errors of `encodeRequest`. */
+/** Returns a deep copy, validated like a request from a socket. Throws the errors of `encodeRequest`. */
 export function ownRequest<Q extends Request>(request: Q): Q {
   try {
     return whole(encodeRequest(request), 0, REQUESTS) as Q;
@@ -103,7 +103,7 @@ export function ownResult<R extends Result>(result: R): R {
   return decodeResult(encodeResult(result)) as R;
 }
 
-/** The ids that the server has sent in the handshake. Answers with the same ids leave them out. */
+/** The ids that the server sent in the handshake. Responses with the same ids omit them. */
 export interface Stamp {
   readonly clusterId: ClusterId;
   readonly memberId: MemberId;
@@ -113,7 +113,7 @@ function isKnown(header: ResponseHeader, stamp: Stamp | undefined): boolean {
   return stamp !== undefined && header.memberId === stamp.memberId && header.clusterId === stamp.clusterId;
 }
 
-/** The first four fields of every answer. */
+/** Reads the first four fields of every response. */
 function readHeader(from: MsgpackReader, stamp: Stamp | undefined): ResponseHeader {
   const clusterId = from.nil() ? stamp?.clusterId : cluster.read(from);
   const memberId = from.nil() ? stamp?.memberId : member.read(from);
@@ -121,7 +121,7 @@ function readHeader(from: MsgpackReader, stamp: Stamp | undefined): ResponseHead
   return new Header(clusterId, memberId, from.count(), from.count());
 }
 
-/** The returned bytes are valid only in this turn of the event loop. */
+/** The returned bytes are valid only in this iteration of the event loop. */
 export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uint8Array {
   const { clusterId, memberId, revision, raftTerm } = header;
   return isKnown(header, stamp)
@@ -129,7 +129,7 @@ export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uin
     : pack([clusterId, memberId, revision, raftTerm, RESULTS.write(result)]);
 }
 
-/** Throws `RangeError` for malformed bytes. `stamp` must be the one of `encodeResponse`. */
+/** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeResponse`. */
 export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): Response {
   const from = new MsgpackReader(source, start);
   from.array(5, 5);
@@ -139,8 +139,8 @@ export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number 
 }
 
 /**
- * Encodes a result without its header. Members keep these bytes for writes that are sent again. They are valid only in
- * this turn of the event loop.
+ * Encodes a result without its header. Members cache these bytes to respond to retried writes. They are valid only in
+ * this iteration of the event loop.
  */
 export function encodeResult(result: Result): Uint8Array {
   return pack(RESULTS.write(result));
@@ -172,7 +172,7 @@ export const WATCH_REQUESTS: Messages<WatchRequest> = new Messages<WatchRequest>
   progress: [3, {}],
 });
 
-/** The returned bytes are valid only in this turn of the event loop. Throws `INVALID_REQUEST`. */
+/** The returned bytes are valid only in this iteration of the event loop. Throws `INVALID_REQUEST`. */
 export function encodeWatchRequest(request: WatchRequest): Uint8Array {
   try {
     return pack(WATCH_REQUESTS.write(request));
@@ -190,7 +190,7 @@ export function decodeWatchRequest(source: Uint8Array, start: number = 0): Watch
   }
 }
 
-/** The returned bytes are valid only in this turn of the event loop. */
+/** The returned bytes are valid only in this iteration of the event loop. */
 export function encodeWatchResponse(response: WatchResponse, stamp?: Stamp): Uint8Array {
   const { events, compactRevision, cancelReason } = response;
   const fields = watchHead(response, stamp);
@@ -201,14 +201,14 @@ export function encodeWatchResponse(response: WatchResponse, stamp?: Stamp): Uin
 }
 
 /**
- * Encodes messages for many watchers that get the same array of events. From the second message on, the events are
- * encoded only once, as a separate part that all these messages share.
+ * Encodes responses for a fan-out: many watchers that get the same array of events. From the second response on, the
+ * events are encoded only once, as a separate part that all these responses share.
  */
 export class SharedEvents {
   #events: WatchResponse["events"] | undefined;
   #bytes: Uint8Array | undefined;
 
-  /** Do not change the second part: it is empty, or shared with other messages. */
+  /** Do not modify the second part: it is empty, or shared with other responses. */
   encode(response: WatchResponse, stamp?: Stamp): readonly [Uint8Array, Uint8Array] {
     const { events, compactRevision, cancelReason } = response;
     const isPlain = events.length > 0 && compactRevision === 0 && cancelReason === "";
@@ -245,7 +245,7 @@ function watchHead({ header, created, canceled, fragment, watchId }: WatchRespon
   ];
 }
 
-/** Throws `RangeError` for malformed bytes. `stamp` must be the one of `encodeWatchResponse`. */
+/** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeWatchResponse`. */
 export function decodeWatchResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): WatchResponse {
   const from = new MsgpackReader(source, start);
   const length = from.array(7, 9);
@@ -296,7 +296,10 @@ function readDeletion(from: MsgpackReader): KeyValue {
 
 const ERROR_CODES = Object.keys(FAILURES) as readonly ErrorCode[];
 
-/** A list of names, each followed by its value. A bigint becomes an array with one text, to differ from a text. */
+/**
+ * A flat list of names, each followed by its value. A bigint becomes an array with one string, to distinguish it from a
+ * string.
+ */
 const details: Field<ErrorDetails> = {
   form: "text",
   write: (details) =>
@@ -306,7 +309,7 @@ const details: Field<ErrorDetails> = {
     if (length % 2 !== 0) throw new RangeError("a detail without a value");
     const entries: [string, string | number | bigint | boolean][] = [];
     for (let i = 0; i < length; i += 2) entries.push([from.text(), from.scalar() ?? readBigint(from)]);
-    // Safe for any name, also for `__proto__`.
+    // Safe for any name, including `__proto__`.
     return Object.fromEntries(entries);
   },
 };
@@ -319,7 +322,7 @@ function readBigint(from: MsgpackReader): bigint {
 }
 
 interface WireError {
-  /** The position in `FAILURES`, from 1. */
+  /** The 1-based position in `FAILURES`. */
   readonly code: number;
   readonly outcome: Outcome;
   readonly message?: string | undefined;
@@ -353,22 +356,22 @@ export function decodeError(source: Uint8Array, start: number = 0): StoreError {
 
 const GREETING = "quorate";
 
-/** Every version begins with these two fields. */
+/** Every protocol version starts with these two fields. */
 function readGreeting(from: MsgpackReader): number {
   if (from.array() < 2 || from.scalar() !== GREETING) throw new RangeError("not a greeting");
   return from.count();
 }
 
-/** How many bytes a message may have beyond the largest request. */
+/** How many bytes a message may have in addition to the maximum request size. */
 export const MESSAGE_ROOM: number = 512 << 10;
 
 /** The server's identity, and its limits for one connection. */
 export interface ServerHello extends Stamp {
-  /** Longest message in bytes. */
+  /** The maximum message size in bytes. */
   readonly maxMessageBytes: number;
-  /** How many requests may be under way. */
+  /** The maximum number of requests in flight. */
   readonly maxCalls: number;
-  /** How many bytes the requests under way may have together. */
+  /** The maximum total bytes of the requests in flight. */
   readonly maxCallBytes: number;
 }
 
@@ -386,7 +389,7 @@ export function encodeServerHello(hello: ServerHello, version: number = PROTOCOL
   return pack([GREETING, version, clusterId, memberId, maxMessageBytes, maxCalls, maxCallBytes]);
 }
 
-/** Throws `PROTOCOL_VERSION` if the server speaks another version, `RangeError` if it is no server at all. */
+/** Throws `PROTOCOL_VERSION` if the server speaks another version, and `RangeError` if it is not a quorate server. */
 export function decodeServerHello(bytes: Uint8Array, start: number = 0): ServerHello {
   const from = new MsgpackReader(bytes, start);
   const version = readGreeting(from);

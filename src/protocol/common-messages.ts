@@ -1,6 +1,6 @@
 /**
- * Parts that several messages share. On the wire, words such as "ascend" are numbers. If etcd has the word too, its
- * number is etcd's. Only append: test/golden/protocol/numbers.txt pins all numbers.
+ * Common messages and enums, shared by several requests. On the wire, enum names such as "ascend" are numbers. If etcd
+ * has the name too, its number is etcd's. Only append: test/golden/protocol/numbers.txt pins all numbers.
  */
 import { EMPTY } from "../base/bytes.ts";
 import { type ClusterId, clusterId, type LeaseId, NO_LEASE } from "../base/ids.ts";
@@ -64,7 +64,7 @@ const KEY_VALUE = tuple<KeyValue>({
   lease: [6, lease],
 });
 
-/** Writes key-values without the table of fields, which would make watch events a tenth slower (bench/run.ts). */
+/** Encodes key-values without the field table, which would make watch events 10% slower (bench/run.ts). */
 export const keyValue: Field<KeyValue> = {
   ...KEY_VALUE,
   write: ({ key, createRevision, modRevision, version, value, lease }) =>
@@ -122,7 +122,7 @@ export const leaseOrder: Field<LeaseOrder> = oneOf(LEASE_ORDER, "order");
 
 export const leaseDetails: Field<LeaseDetails> = tuple<LeaseDetails>({
   ...{ id: lease, ttl: integer, grantedTtl: integer, keys: count },
-  // If the lease's key is outside the client's namespace, the answer leaves it out.
+  // If the lease's key is outside the client's namespace, the response omits it.
   key: { ...optional(key), rekey: (key, by) => by.key(key!) },
 });
 
@@ -142,14 +142,14 @@ export const levelEntry: Field<LevelEntry> = tuple<LevelEntry>({
 
 export const alarm: Field<Alarm> = tuple<Alarm>({ member: [1, alarmed, "memberID"], alarm: [2, alarmType] });
 
-/** `key` is the whole key, even if the client has a namespace. */
+/** `key` is the full key, even if the client has a namespace. */
 export const permission: Field<Permission> = tuple<Permission>({
   type: [1, oneOf(PERMISSION_TYPE, "permission"), "permType"],
   key: [2, bytes],
   rangeEnd: [3, optional(bytes)],
 });
 
-/** A condition as it is on the wire: the value to compare with is in the field that belongs to `target`. */
+/** A condition in its wire form: the value to compare with is in the field that belongs to `target`. */
 export interface AnyCompare {
   readonly key: Uint8Array;
   readonly result: CompareResult;
@@ -182,7 +182,7 @@ export const compare: Field<Compare> = {
 /** Keeps only the value that belongs to `target`, as etcd does. If this value is missing, it is 0 or empty. */
 export function narrowed(any: AnyCompare): Compare {
   const { key, rangeEnd, result, target } = any;
-  // Without spreads, which would take longer than reading the bytes.
+  // No spreads, because they would take longer than decoding the bytes.
   const compare: { -readonly [K in keyof AnyCompare]: AnyCompare[K] } = { key, result, target };
   if (rangeEnd !== undefined) compare.rangeEnd = rangeEnd;
   if (target === "version") compare.version = any.version ?? 0;

@@ -1,6 +1,7 @@
 /**
- * A fast path for plain puts and gets and their answers, with the same bytes as the tables in request-table.ts. For a message
- * with any other field, a function returns `undefined`, and the caller uses the table.
+ * The codec's fast path for plain puts and gets and their responses. It produces the same bytes as the tables in
+ * request-table.ts. For a message with any other field, a function returns `undefined`, and the caller falls back to
+ * the table.
  */
 
 import { EMPTY, isBytes, SHORT_COPY, viewOf } from "../base/bytes.ts";
@@ -11,13 +12,13 @@ import { type MsgpackReader, TOKEN } from "./msgpack.ts";
 import type { PutRequest, RangeRequest } from "./requests.ts";
 import type { RangeResult, Result } from "./responses.ts";
 
-/** The numbers of these kinds. A request and its result have the same number. */
+/** The wire numbers of these kinds. A request and its result have the same number. */
 const RANGE = 1;
 const PUT = 2;
 
-/** The most bytes that a number, an id or a length takes. */
+/** The maximum encoded size of a number, an id or a length. */
 const HEAD_BYTES = 9;
-/** The most bytes that a key-value takes besides its key and its value. */
+/** The maximum encoded size of a key-value, excluding its key and value. */
 const KEY_VALUE_BYTES: number = 1 + 6 * HEAD_BYTES;
 const CHUNK_BYTES = 64 << 10;
 
@@ -34,15 +35,15 @@ export class MsgpackWriter {
 
   /**
    * Without `reuses`, each message gets a new part of a chunk, so that earlier messages stay valid. With `reuses`, a
-   * message is valid only until the next one is written. That saves a new buffer, which for a long answer costs as much
-   * as all the writing.
+   * message is valid only until the next one is written. That avoids allocating a buffer, which for a large response
+   * costs as much as all the writing.
    */
   constructor(reuses: boolean) {
     this.#reuses = reuses;
     this.#longest = reuses ? CHUNK_BYTES : CHUNK_BYTES / 4;
   }
 
-  /** `most`: the most bytes that the message may take. */
+  /** `most` is an upper bound on the message size in bytes. */
   begin(most: number): void {
     if (most > this.#longest) this.#use(new Uint8Array(most), 0);
     else if (this.#chunkAt + most > this.#chunk.length) {
@@ -112,7 +113,7 @@ export class MsgpackWriter {
   }
 
   /**
-   * `key` and `value` may be larger arrays. The key goes from `keyAt` to `keyEnd`, and the value from `valueAt` to the
+   * `key` and `value` may be larger arrays. The key spans `keyAt` to `keyEnd`, and the value spans `valueAt` to the
    * end.
    */
   keyValue(
@@ -154,15 +155,15 @@ export class MsgpackWriter {
 }
 
 export interface PackedKeyValue {
-  /** At least the bytes of the key and the value. */
+  /** An upper bound on the combined length of the key and the value. */
   readonly length: number;
   write(to: MsgpackWriter): void;
   unpack(): KeyValue;
 }
 
 /**
- * The result of a range, as stored records. The answer is written directly from these records, so most key-values never
- * become objects on the member.
+ * The result of a range, as stored records. The response is encoded directly from these records, so most key-values
+ * never become objects on the member.
  */
 export class PackedRange implements RangeResult {
   readonly kind = "range";
@@ -197,8 +198,8 @@ export function writeRequest(request: { readonly kind: string }): Uint8Array | u
   return undefined;
 }
 
-// Callers without types may pass anything. For a value of a wrong type, these functions return `undefined`, and the
-// tables throw the error. Only flags such as `prevKv` count as absent if their value is falsy.
+// Untyped callers may pass anything. For a value of the wrong type, these functions return `undefined`, and the tables
+// throw the error. Only flags such as `prevKv` count as absent if their value is falsy.
 
 function writePut({ key, value, lease, prevKv, ignoreValue, ignoreLease }: PutRequest): Uint8Array | undefined {
   if (lease !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
@@ -262,8 +263,8 @@ export function readRequest(
 }
 
 /**
- * Writes two nils in place of the cluster's and the member's id, which the client knows from the handshake. The bytes
- * are valid only until the next answer.
+ * Writes two nils in place of the cluster id and member id, which the client knows from the handshake. The bytes are
+ * valid only until the next response is written.
  */
 export function writeAnswer(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
   if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined)) return undefined;

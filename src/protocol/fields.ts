@@ -1,7 +1,7 @@
 /**
- * Messages declared as tables: one row for each field, with its type, its rules and its number in etcd's message.
- * quorate writes a message as an array in the order of its rows (msgpack.ts). etcd's protobuf and JSON follow from the
- * same rows (etcd/message.ts).
+ * Message schemas, declared as tables. Each field has a row with its type, its rules and its number in etcd's message.
+ * quorate encodes a message as an array in the order of its rows (msgpack.ts). etcd's protobuf and JSON encodings are
+ * derived from the same rows (etcd/message.ts).
  */
 import { isBytes, ownBytes } from "../base/bytes.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
@@ -18,10 +18,10 @@ import {
 } from "../base/ids.ts";
 import { type MsgpackReader, UnknownError } from "./msgpack.ts";
 
-/** What a field of bytes contains. A namespace adds its prefix to keys and range ends, but not to other values. */
+/** What a bytes field contains. A namespace adds its prefix to keys and range ends, but not to other values. */
 export type Holds = "key" | "rangeEnd" | "value";
 
-/** Moves keys into a namespace or out of it. */
+/** Adds a namespace prefix to keys, or strips it. */
 export interface Rekey {
   /** Undefined if the key does not belong to the namespace. */
   key(key: Uint8Array): Uint8Array | undefined;
@@ -29,12 +29,12 @@ export interface Rekey {
   rangeEnd(end: Uint8Array): Uint8Array;
 }
 
-/** Words, and their numbers on the wire. */
+/** An enum: its names, and their numbers on the wire. */
 export type Numbers<W extends string = string> = Readonly<Record<W, number>>;
 
 /**
- * The type of a field in etcd's messages. Some fields are in a nested message there: `leaseStatus` has the id of a
- * lease, and `header` the revision of a result. `noHeader` is the revision of a result whose header etcd leaves empty.
+ * The type of a field in etcd's messages. etcd wraps some fields in a nested message: `leaseStatus` wraps a lease id,
+ * and `header` the revision of a result. `noHeader` is the revision of a result whose header etcd leaves empty.
  */
 export type FieldType =
   | ("bytes" | "text" | "url" | "boolean" | "int64" | "uint64" | "uint32")
@@ -47,13 +47,13 @@ export type FieldType =
 export interface Field<T, H extends Holds | undefined = undefined> {
   readonly form: FieldType;
   readonly holds?: H;
-  /** A message may leave the field out. */
+  /** Whether a message may omit the field. */
   readonly isOptional?: true;
-  /** Moves all keys in the value into a namespace or out of it. Only fields that contain keys have this method. */
+  /** Adds or strips the namespace prefix of all keys in the value. Only fields that contain keys have this method. */
   rekey?(value: T, by: Rekey): T;
   /**
-   * Returns the value for msgpack, or `undefined` if the field is left out. Throws `RangeError` for a wrong type,
-   * because a caller in JavaScript may pass anything. A field made by `oneOf` may throw another error.
+   * Returns the value for msgpack, or `undefined` if the field is omitted. Throws `RangeError` for a wrong type,
+   * because a JavaScript caller may pass anything. A field created by `oneOf` may throw another error.
    */
   write(value: T): unknown;
   /** Throws `RangeError` for malformed bytes. */
@@ -62,14 +62,14 @@ export interface Field<T, H extends Holds | undefined = undefined> {
 
 /**
  * A field, its number in etcd's message, and its name there if that is not the property's name in snake case. A field
- * without a number is quorate's own.
+ * without a number is a quorate extension.
  */
 export type FieldRow<F> = F | readonly [number: number, field: F, name?: string];
 export type FieldRows = Readonly<Record<string, FieldRow<Field<never>>>>;
 
 /**
- * Every property except `kind`, in the order of the wire: only append. A field of bytes must say what it `Holds`, so
- * that a namespace finds all keys.
+ * Every property except `kind`, in wire order: only append. A bytes field must declare what it `Holds`, so that a
+ * namespace finds all keys.
  */
 export type FieldsOf<T> = {
   readonly [K in Exclude<keyof T, "kind">]-?: FieldRow<
@@ -111,7 +111,7 @@ const allBytes: Field<Uint8Array, never> = {
   form: "bytes",
   write(value) {
     if (!isBytes(value)) throw new RangeError("bytes expected");
-    // msgpackr cannot write bytes of another realm, so copy them. Bytes whose buffer was transferred look empty, so
+    // msgpackr cannot encode bytes from another realm, so copy them. Bytes whose buffer was transferred look empty, so
     // empty bytes also go through `ownBytes`, which throws for those.
     return value instanceof Uint8Array && value.length > 0 ? value : ownBytes(value);
   },
@@ -169,7 +169,7 @@ export function listOf<T>(field: Field<T>): Field<readonly T[]> {
     ...(rekey === undefined ? {} : { rekey: (values, by) => values.map((value) => rekey(value, by)) }),
     write(values) {
       if (!Array.isArray(values)) throw new RangeError("list expected");
-      // Not `map`: it skips holes, and a program's own array class may return anything from it.
+      // Not `map`: it skips holes, and an application's array subclass may return anything from it.
       const written: unknown[] = [];
       for (let i = 0; i < values.length; i++) written.push(field.write(values[i]));
       return written;
@@ -187,7 +187,10 @@ export const keys: Field<readonly Uint8Array[]> = {
   rekey: (keys, by) => keys.map((key) => by.key(key)).filter((key) => key !== undefined),
 };
 
-/** `write` throws `refusal` for any other word. Default: `RangeError`. */
+/**
+ * An enum field. For an unknown name, `write` throws a `StoreError` with the code `refusal`, or by default a
+ * `RangeError`.
+ */
 export function oneOf<W extends string>(numbers: Numbers<W>, what: string, refusal?: ErrorCode): Field<W> {
   const words: (W | undefined)[] = [];
   for (const word of Object.keys(numbers) as W[]) words[numbers[word]] = word;
@@ -215,7 +218,7 @@ type Properties = Record<string, unknown>;
 class FieldTable<T extends object> {
   readonly #kind: string | undefined;
   readonly #places: readonly NamedField[];
-  /** The least number of fields in a message. */
+  /** The minimum number of fields in a message. */
   readonly #least: number;
 
   constructor(fields: FieldsOf<T>, kind?: string) {
@@ -237,11 +240,11 @@ class FieldTable<T extends object> {
     return moved as T;
   }
 
-  /** Absent fields at the end are left out. */
+  /** Trailing absent fields are omitted. */
   write(value: T, number?: number): unknown[] {
     const out: unknown[] = number === undefined ? [] : [number];
     let length = out.length;
-    // Not `for of`, which makes an object for each field until V8 has optimized it.
+    // Not `for of`, which allocates an object per field until V8 has optimized it.
     for (let i = 0; i < this.#places.length; i++) {
       const { name, field } = this.#places[i]!;
       const part = (value as Properties)[name];
@@ -268,7 +271,7 @@ class FieldTable<T extends object> {
   }
 }
 
-/** A message within another. */
+/** A nested message. */
 export function tuple<T extends object>(fields: FieldsOf<T>): Field<T> {
   const table = new FieldTable<T>(fields);
   const hasKeys = Object.values(rowsOf(fields)).some((row) => fieldIn(row).rekey !== undefined);
@@ -283,18 +286,18 @@ export function tuple<T extends object>(fields: FieldsOf<T>): Field<T> {
 type Kinded = { readonly kind: string };
 type Of<M extends Kinded, K> = Extract<M, { readonly kind: K }>;
 
-/** Number and fields of each kind. */
+/** The wire number and the fields of each kind. */
 export type MessageTable<M extends Kinded> = {
   readonly [K in M["kind"]]: readonly [number: number, fields: FieldsOf<Of<M, K>>];
 };
 
 /**
- * A fast path for messages of the kind `number`. If it returns `undefined`, it has read nothing, and the table reads
- * the message.
+ * A fast path for messages of the kind `number`. If it returns `undefined`, it has consumed nothing, and the table
+ * decodes the message.
  */
 export type ReadDirect<M> = (from: MsgpackReader, number: number, length: number) => M | undefined;
 
-/** Messages of several kinds. Each begins with the number of its kind. */
+/** A tagged union of messages. Each message starts with the number of its kind. */
 export class Messages<M extends Kinded> {
   readonly numbers: Numbers<M["kind"]>;
   readonly table: MessageTable<M>;
@@ -338,7 +341,8 @@ export class Messages<M extends Kinded> {
   }
 
   /**
-   * A message of one of `kinds`. etcd has a field for each kind, numbered from 1, whose name begins with `choice`.
+   * A nested message of one of `kinds`. etcd has a field for each kind, numbered from 1, whose name starts with
+   * `choice`.
    */
   static within<M extends Kinded, K extends M["kind"]>(
     messages: () => Messages<M>,

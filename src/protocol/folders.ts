@@ -1,15 +1,15 @@
 /**
- * Folders: keys whose names have the same beginning, up to a separator, are in one folder. The folder's name ends with
- * the separator.
+ * Folders, for listing the children of a prefix. Keys that share a prefix up to a separator are in one folder. The
+ * folder's name ends with the separator.
  */
 import { equalBytes, toByteString } from "../base/bytes.ts";
 import { following, prefixEnd, type Span, spanOf, TOP, ZERO } from "./range.ts";
 import type { LevelRequest } from "./requests.ts";
 
-/** The most folders and keys in one answer. */
+/** The maximum number of folders and keys in one response. */
 export const LEVEL_ENTRIES_MAX = 1_000;
 
-/** The keys that the request selects: those below the prefix, and after the last entry that the caller has. */
+/** The keys that the request selects: those under the prefix, and after the caller's last entry. */
 export function levelSpan({ prefix, separator, after }: LevelRequest): Span {
   const all = spanOf(prefix, prefixEnd(prefix));
   if (after.length === 0) return all;
@@ -27,11 +27,11 @@ export function folderOf(name: Uint8Array, separator: Uint8Array, prefixLength: 
   return undefined;
 }
 
-/** The first key after all keys that begin with `folder`; `undefined` if no key can come after them. */
+/** The first key after all keys that start with `folder`; `undefined` if there can be no such key. */
 export function endOf(folder: Uint8Array): Uint8Array | undefined {
   const end = prefixEnd(folder);
   return end === ZERO ? undefined : end;
 }
 
-/** The low end of a span that begins at this key. Without a key, nothing is left to read. */
+/** The lower bound of a span that starts at this key. Without a key, nothing is left to read. */
 export const lowOf = (key: Uint8Array | undefined): string => (key === undefined ? TOP : toByteString(key));

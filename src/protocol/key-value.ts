@@ -1,32 +1,32 @@
-/** Key-values, members, and the header of each answer. */
+/** Key-values, members, and the response header. */
 import type { ClusterId, LeaseId, MemberId, Revision, Term } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 
 /** A key-value at one revision. */
 export interface KeyValue {
   readonly key: Uint8Array;
-  /** The revision that created the key. If a key is deleted and put again, it has a new create revision. */
+  /** The revision that created the key. A key that is deleted and put again gets a new one. */
   readonly createRevision: Revision;
   /** The revision of the last put. */
   readonly modRevision: Revision;
-  /** How often the key was put since it was created: 1 at first. */
+  /** The number of puts since the key was created, starting at 1. */
   readonly version: number;
   readonly value: Uint8Array;
-  /** The lease that the key is on; 0n if it is on none. */
+  /** The lease that the key is attached to, or 0n for none. */
   readonly lease: LeaseId;
 }
 
-/** Which member answered, and what it knew then. */
+/** Identifies the member that responded, and its revision and term at that time. */
 export interface ResponseHeader {
   readonly clusterId: ClusterId;
   readonly memberId: MemberId;
-  /** The revision of the store after the call: the newest one, or that of the write. 0 for calls about members. */
+  /** The store's revision after the call: the current revision, or that of the write. 0 for membership calls. */
   readonly revision: Revision;
   /** The Raft term of the last entry that the member had applied. */
   readonly raftTerm: Term;
 }
 
-/** The header that callers get. Unlike a plain object with a bigint, `JSON.stringify` can write it. */
+/** The header that callers get. Unlike a plain object with a bigint, it works with `JSON.stringify`. */
 export class Header extends Printable implements ResponseHeader {
   readonly clusterId: ClusterId;
   readonly memberId: MemberId;
@@ -47,10 +47,10 @@ export interface Member {
   readonly id: MemberId;
   /** Empty if the member was added, but has never started. */
   readonly name: string;
-  /** Where the other members reach it. */
+  /** The URLs at which the other members reach this member. */
   readonly peerUrls: readonly string[];
-  /** Where clients reach it. */
+  /** The URLs at which clients reach this member. */
   readonly clientUrls: readonly string[];
-  /** A learner gets all data, but has no vote. */
+  /** A learner replicates all data, but does not vote. */
   readonly isLearner: boolean;
 }

@@ -1,18 +1,19 @@
 /**
- * Messages as msgpack, written by msgpackr. Incoming bytes are not trusted, so `MsgpackReader` refuses any value of an
- * unexpected type, also those that msgpackr would decode: maps, records and extensions.
+ * The msgpack encoding of messages, written by msgpackr. Incoming bytes are untrusted, so `MsgpackReader` rejects any
+ * value of an unexpected type, including those that msgpackr would decode: maps, records and extensions.
  */
 import { Packr } from "msgpackr/pack";
 import { copyBytes, decodeUtf8, get32 } from "../base/bytes.ts";
 
 /**
- * How deep transactions may be nested. Deeper ones are refused, because neither the protocol nor the log can hold them.
+ * The maximum nesting depth of transactions. Deeper ones are rejected, because neither the protocol nor the log can
+ * hold them.
  */
 export const TXN_DEPTH_MAX = 256;
 
 const packr = new Packr({ useRecords: false });
 
-/** The returned bytes are valid only in this turn of the event loop. */
+/** The returned bytes are valid only in this iteration of the event loop. */
 export function pack(fields: readonly unknown[]): Uint8Array {
   return packr.pack(fields);
 }
@@ -40,7 +41,7 @@ export const TOKEN = {
   negative: 0xe0,
 } as const;
 
-/** A later release may have written this value. */
+/** An unknown value, which a later release may have written. */
 export class UnknownError extends RangeError {
   override readonly name: string = "UnknownError";
 }
@@ -61,7 +62,7 @@ export class MsgpackReader {
     this.#sharesBytes = sharesBytes;
   }
 
-  /** The message must end here. */
+  /** Throws unless the message ends here. */
   end(): void {
     if (this.#at !== this.#source.length) throw new RangeError("bytes after the end");
   }
@@ -85,7 +86,7 @@ export class MsgpackReader {
     return length;
   }
 
-  /** A transaction within another, or its result. */
+  /** Reads a nested transaction, or its result. */
   nested<T>(form: { read(from: MsgpackReader): T }): T {
     if (++this.#depth > TXN_DEPTH_MAX) throw new RangeError("nested too deeply");
     const value = form.read(this);
@@ -152,7 +153,7 @@ export class MsgpackReader {
     return decodeUtf8(this.#source.subarray(start, this.#at));
   }
 
-  /** Reads a text, number or boolean. If an array follows, reads nothing and returns `undefined`. */
+  /** Reads a string, number or boolean. If an array follows, consumes nothing and returns `undefined`. */
   scalar(): string | number | boolean | undefined {
     const token = this.#source[this.#at]!;
     if (token === TOKEN.true || token === TOKEN.false) return this.boolean();
@@ -180,7 +181,7 @@ export class MsgpackReader {
     return length === 2 ? (source[at]! << 8) | source[at + 1]! : get32(source, at);
   }
 
-  /** Returns where the skipped bytes begin. */
+  /** Skips `length` bytes, and returns their offset. */
   #take(length: number): number {
     const at = this.#at;
     if (at + length > this.#source.length) throw new RangeError("ends too early");

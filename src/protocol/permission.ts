@@ -8,7 +8,7 @@ export interface Permission {
 }
 
 /**
- * This role may do everything. While authentication is enabled, the user of this name cannot be deleted, and cannot
+ * This role has all permissions. While authentication is enabled, the user of this name cannot be deleted, and cannot
  * lose the role.
  */
 export const ROOT = "root";

@@ -1,7 +1,7 @@
-/** The keys that a key and a range end select together (etcd-semantics 1.3). */
+/** Key ranges: the keys that a key and a range end select (etcd-semantics 1.3). */
 import { fromByteString, toByteString } from "../base/bytes.ts";
 
-/** Higher than every key as a byte string, because the characters of a byte string are at most 0xff. */
+/** Sorts after every key as a byte string, because the characters of a byte string are at most 0xff. */
 export const TOP = "\uffff";
 
 /** The count of a folder is exact up to this number. A count of 1,001 means "more than 1,000". */
@@ -11,8 +11,8 @@ export const LEVEL_COUNT_MAX = 1_000;
 export const ZERO: Uint8Array = Uint8Array.of(0);
 
 /**
- * The first key after all keys that begin with `prefix`. It is the prefix with one added to its last byte. Bytes of
- * 0xff at the end are cut off first.
+ * The first key after all keys that start with `prefix`: the prefix with its last byte incremented. Trailing 0xff bytes
+ * are removed first.
  */
 export function prefixEnd(prefix: Uint8Array): Uint8Array {
   for (let i = prefix.length - 1; i >= 0; i--) {
@@ -25,7 +25,7 @@ export function prefixEnd(prefix: Uint8Array): Uint8Array {
   return ZERO;
 }
 
-/** The keys from `low` up to but not including `high`. With `single` only the key `low`. */
+/** The keys from `low` (inclusive) to `high` (exclusive). With `single`, only the key `low`. */
 export interface Span {
   readonly single: boolean;
   readonly low: string;

@@ -1,6 +1,6 @@
 /**
- * One row for each kind of request: its form on the wire, what it changes, which member a client asks, and which rights
- * the caller needs. If a rule is missing, the code does not compile. CONTRIBUTING.md shows how to add a request.
+ * The request table. Each kind of request has a row: its wire format, what it changes, which member a client sends it
+ * to, and which permissions it requires. A missing rule is a compile error. CONTRIBUTING.md shows how to add a request.
  */
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
@@ -55,10 +55,10 @@ import { mayDelete, mayPut, mayRead, mayRunTxn, type Rights } from "./required-p
 import type { OpResult, Result } from "./responses.ts";
 
 /**
- * The data that a request changes. It decides what the client does if the answer is lost.
- * - `nothing`: The client sends the request again. A second keep-alive or an unused registration does no harm.
- * - `store`: The client sends the request again with the same number, and the cluster applies it only once.
- * - `cluster`: The client does not repeat the request. The caller gets an error with outcome "unknown".
+ * The data that a request changes. This decides whether the client retries if the response is lost.
+ * - `nothing`: The client retries. A second keep-alive or an unused registration is harmless.
+ * - `store`: The client retries with the same sequence number, and the cluster deduplicates the write.
+ * - `cluster`: The client does not retry. The caller gets an error with the outcome "unknown".
  */
 export type ChangedData = "nothing" | "store" | "cluster";
 
@@ -67,33 +67,39 @@ type Rule<Q, T> = T | { of(request: Q): T };
 
 export interface RequestKind<Q extends Request> {
   /**
-   * The kind's number on the wire, and its fields in their order there. A field that etcd's message has too comes with
-   * its number in that message. Only append.
+   * The kind's number on the wire, and its fields in wire order. A field that etcd's message has too comes with its
+   * number in that message. Only append.
    */
   readonly wire: readonly [number: number, fields: FieldsOf<Q>];
   readonly changes: Rule<Q, ChangedData>;
   /**
-   * How many bytes the request adds at most, as etcd counts them (etcd-semantics 7.4). A member without space refuses
-   * requests that add any.
+   * The maximum number of bytes that the request adds, as etcd counts them (etcd-semantics 7.4). A member that is over
+   * its quota rejects requests that add any.
    */
   readonly adds: Rule<Q, number>;
-  /** Any other member would have to ask the leader, so the client connects to the leader. */
+  /** Whether any other member would have to contact the leader. If so, the client connects to the leader. */
   readonly asksLeader: Rule<Q, boolean>;
-  /** A learner may answer the request. */
+  /** Whether a learner may serve the request. */
   readonly byLearner: Rule<Q, boolean>;
-  /** The request may wait long for other clients. The member cancels it when its caller gives up or disconnects. */
+  /**
+   * Whether the request may block on other clients for a long time. The member cancels it when its caller gives up or
+   * disconnects.
+   */
   readonly waits: boolean;
-  /** The rights that the caller needs while authentication is enabled. The role `root` may do everything. */
+  /** The permissions that the caller needs while authentication is enabled. The role `root` has all permissions. */
   readonly needs: Needs<Q>;
-  /** The lowest mode in which the member's web page may send the request. */
+  /** The lowest mode in which the member's web UI may send the request. */
   readonly page: Rule<Q, PageMode | "never">;
 }
 
-/** What the member's web page may do. Each mode includes those before it. */
+/** What the member's web UI may do. Each mode includes those before it. */
 export const PAGE_MODES = ["off", "status", "read", "edit"] as const;
 export type PageMode = (typeof PAGE_MODES)[number];
 
-/** `nothing`: no login. `login`: any user. `root`: the role `root`. A function decides for each request. */
+/**
+ * `nothing`: no authentication. `login`: any authenticated user. `root`: the role `root`. A function decides for each
+ * request.
+ */
 export type Needs<Q> = "nothing" | "login" | "root" | { of(request: Q, rights: Rights): boolean };
 
 type Kinds = { readonly [K in Request["kind"]]: RequestKind<Extract<Request, { readonly kind: K }>> };
@@ -116,11 +122,11 @@ const administration = {
   needs: "root",
   page: "never",
 } as const;
-/** A question about the member that answers it. */
+/** A read-only request about the responding member itself. */
 const ownQuestion = { changes: "nothing", adds: 0, asksLeader: false, byLearner: true, waits: false } as const;
 /**
- * Requests for locks and elections. The member carries them out with requests for keys and leases. It checks the
- * caller's rights for these, except when it cleans up after a call.
+ * Requests for locks and elections. The member executes them as requests for keys and leases. It checks the caller's
+ * permissions for those, except when it cleans up after a call.
  */
 const queue = {
   changes: "cluster",
@@ -178,7 +184,7 @@ const KINDS: Kinds = {
     ...question,
     asksLeader: { of: ({ serializable }) => serializable !== true },
     byLearner: { of: ({ serializable }) => serializable === true },
-    // The answer leaves out what the user may not read.
+    // The response omits what the user has no permission to read.
     needs: "login",
   },
   put: {
@@ -206,8 +212,8 @@ const KINDS: Kinds = {
   txn: {
     wire: [4, { compare: [1, listOf(compare)], success: [2, listOf(op)], failure: [3, listOf(op)] }],
     ...write,
-    // Even a transaction of serializable reads goes to the leader. Programs that read in a transaction usually write in
-    // the next one, which fails if the answer was out of date.
+    // Even a transaction of serializable reads goes to the leader. Applications that read in one transaction usually
+    // write in the next, which fails if the read was stale.
     changes: { of: (txn) => (isReadOnlyTxn(txn) ? "nothing" : "store") },
     adds: { of: addedByTxn },
     page: { of: (txn) => (isReadOnlyTxn(txn) ? "read" : "edit") },
@@ -263,7 +269,7 @@ const KINDS: Kinds = {
   leases: {
     wire: [33, { by: optional(leaseOrder), after: optional(lease), limit: optional(integer), user: optional(count) }],
     ...question,
-    // The answer leaves out what the user may not see.
+    // The response omits what the user has no permission to see.
     needs: "login",
   },
 
@@ -300,7 +306,7 @@ const KINDS: Kinds = {
     wire: [60, { name: [1, text], password: [2, text] }],
     ...question,
     asksLeader: false,
-    // Without a login, nobody could ask a learner for its status.
+    // Otherwise no client could authenticate to request a learner's status.
     byLearner: true,
     needs: "nothing",
     page: "status",
@@ -332,7 +338,7 @@ const KINDS: Kinds = {
   },
 };
 
-/** Whether a transaction has only reads, and no transaction within it. If so, it does not go through the log. */
+/** Whether a transaction has only reads, and no nested transaction. If so, it bypasses the log. */
 export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
   return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
 }
@@ -366,7 +372,7 @@ interface Rules {
   readonly page: PageMode | "never";
 }
 
-/** Throws `INVALID_REQUEST` for an unknown kind, which callers without types may pass. */
+/** Throws `INVALID_REQUEST` for an unknown kind, which untyped callers may pass. */
 export function ruleOf<R extends keyof Rules>(request: Request, name: R): Rules[R] {
   const kind = kinds.get(request.kind);
   if (kind === undefined) throw malformedRequest("unknown kind of request");
@@ -375,8 +381,8 @@ export function ruleOf<R extends keyof Rules>(request: Request, name: R): Rules[
 }
 
 /**
- * How many bytes a request or a command of the log adds at most. Commands that no client can send add none: a full
- * cluster has to go on.
+ * The maximum number of bytes that a request or a log command adds. Commands that no client can send add none, because
+ * a cluster that is over its quota must keep working.
  */
 export function addedBy(request: { readonly kind: string }): number {
   return kinds.has(request.kind) ? ruleOf(request as Request, "adds") : 0;

@@ -1,4 +1,4 @@
-/** All requests of a client. Keys and values are bytes here; the client turns text into bytes. */
+/** All client requests. Keys and values are bytes here; the client converts strings to bytes. */
 import type { LeaseId, MemberId } from "../base/ids.ts";
 import type { Permission } from "./permission.ts";
 
@@ -16,11 +16,11 @@ export interface Requests extends QueueRequests, AuthRequests {
   range: {
     key: Uint8Array;
     rangeEnd?: Uint8Array | undefined;
-    /** The answer has at most this many key-values; 0 or less = no limit. */
+    /** The maximum number of key-values in the response; 0 or less = no limit. */
     limit?: number | undefined;
     /**
-     * 0 or less = the current one. But in a transaction, as in etcd, a negative revision fails if it is below the compact
-     * revision (etcd-semantics 2.5).
+     * 0 or less = the current revision. In a transaction, as in etcd, a negative revision fails if it is below the
+     * compact revision (etcd-semantics 2.5).
      */
     revision?: number | undefined;
     sortOrder?: SortOrder | undefined;
@@ -33,20 +33,20 @@ export interface Requests extends QueueRequests, AuthRequests {
     minCreateRevision?: number | undefined;
     maxCreateRevision?: number | undefined;
     /**
-     * Asks for one page of the range: the answer ends with the key-value that reaches this many bytes, and `count` ends
-     * there too. Keys come in their order. etcd has no such field, and answers as if it were missing.
+     * Pagination: requests one page of the range, in key order. The response stops at the key-value that reaches this
+     * many bytes, and `count` stops there too. etcd has no such field, and ignores it.
      */
     pageBytes?: number | undefined;
   };
-  /** Asks for the folders and keys directly below `prefix`. A folder ends with the separator. */
+  /** Lists the folders and keys directly under `prefix`. A folder name ends with the separator. */
   level: {
     prefix: Uint8Array;
     separator: Uint8Array;
-    /** The last entry that the caller has: the answer begins after it. Empty if there is none. */
+    /** The caller's last entry: the response starts after it. Empty for the first page. */
     after: Uint8Array;
-    /** The most entries; 0 or less = 1,000, and never more than that. */
+    /** The maximum number of entries; 0 or less = 1,000, which is also the upper limit. */
     limit?: number | undefined;
-    /** 0 or less = the current one. */
+    /** 0 or less = the current revision. */
     revision?: number | undefined;
     serializable?: boolean | undefined;
   };
@@ -62,7 +62,7 @@ export interface Requests extends QueueRequests, AuthRequests {
   txn: { compare: readonly Compare[]; success: readonly RequestOp[]; failure: readonly RequestOp[] };
   compact: {
     revision: number;
-    /** Answer only after this member has removed the compacted records from its store. */
+    /** Respond only after this member has removed the compacted records from its store. */
     physical?: boolean | undefined;
   };
   leaseGrant: {
@@ -73,32 +73,38 @@ export interface Requests extends QueueRequests, AuthRequests {
   };
   leaseRevoke: {
     id: LeaseId;
-    /** Does nothing if there are keys on the lease. etcd has no such request. */
+    /** Revoke the lease only if no keys are attached to it. etcd does not support this. */
     ifEmpty?: boolean | undefined;
   };
   leaseKeepAlive: { id: LeaseId };
   leaseTimeToLive: {
     id: LeaseId;
-    /** Names the attached keys too. */
+    /** Also return the attached keys. */
     keys?: boolean | undefined;
   };
-  /** Asks the leader for leases with their time and keys. */
+  /** Lists leases with their remaining TTL and their keys. The leader serves it. */
   leases: {
-    /** "end": those that end first. Default "id". */
+    /** "end": by expiry, soonest first. Default "id". */
     by?: LeaseOrder | undefined;
-    /** Only leases with a higher id. Not with `by: "end"`, because renewals change that order all the time. */
+    /** Only leases with a higher id. Not supported with `by: "end"`, because renewals keep changing that order. */
     after?: LeaseId | undefined;
-    /** The most leases; 0 or less = 1,000, and never more than that. */
+    /** The maximum number of leases; 0 or less = 1,000, which is also the upper limit. */
     limit?: number | undefined;
-    /** The caller's number. The member sets it before it asks the leader, and ignores what a client sends here. */
+    /**
+     * The caller's user number. The member sets it before it forwards the request to the leader, and ignores a client's
+     * value.
+     */
     user?: number | undefined;
   };
-  /** Lists the leases that the answering member knows. */
+  /** Lists the leases known to the responding member. */
   leaseList: {
-    /** Leaves out leases that the caller may not see. Without it, one such lease refuses the whole list, as in etcd. */
+    /**
+     * Omit leases that the caller has no permission to see. Without it, one such lease fails the whole request, as in
+     * etcd.
+     */
     onlyReadable?: boolean | undefined;
   };
-  /** Registers a client, whose writes then carry an `OperationId` (channel.ts). */
+  /** Registers a client session. The client's writes then carry an `OperationId` (channel.ts). */
   register: object;
   memberList: { linearizable?: boolean | undefined };
   memberAdd: { peerUrls: readonly string[]; isLearner?: boolean | undefined };
@@ -112,11 +118,11 @@ export interface Requests extends QueueRequests, AuthRequests {
    * all members.
    */
   alarm: { action: "get" | "activate" | "deactivate"; member?: MemberId | undefined; alarm?: AlarmType | undefined };
-  /** Asks for the figures of all members. The member that gets the request asks the others. */
+  /** Requests the stats of all members. The member that receives the request collects them from the others. */
   vitals: {
-    /** Also return what each member remembers of the last `pastMs` milliseconds. */
+    /** Also return each member's samples from the last `pastMs` milliseconds. */
     pastMs?: number | undefined;
-    /** Return only the figures of the member that answers. */
+    /** Return only the stats of the responding member. */
     own?: boolean | undefined;
   };
   hashKv: {
@@ -124,30 +130,32 @@ export interface Requests extends QueueRequests, AuthRequests {
     revision?: number | undefined;
   };
   /**
-   * Reads a member's state as a file, part by part. The first request opens a session, and the next ones name it. All
-   * parts show the state as it was when the session was opened. The member keeps this state until the last part is read,
-   * or until no request has come for a while.
+   * Reads a member's state as a file, chunk by chunk. The first request opens a session, and later requests refer to
+   * it. All chunks show the state as of the start of the session. The member retains this state until the last chunk is
+   * read, or until the session has been idle for a while.
    */
   snapshot: {
     /** Absent: open a new session. */
     session?: number | undefined;
-    /** Parts in order, from 0. */
+    /** The index of the chunk. Chunks are read in order, from 0. */
     part?: number | undefined;
-    /** Close the session, and send no part. */
+    /** Close the session, and send no chunk. */
     close?: boolean | undefined;
   };
 }
 
 /** Locks and elections. */
 export interface QueueRequests {
-  /** etcd's lock service: takes a place in the queue `<name>/` under the lease, and answers once it is the first. */
+  /**
+   * etcd's lock service: joins the queue `<name>/` under the lease, and responds once the caller is first in the queue.
+   */
   lock: {
     name: Uint8Array;
-    /** Absent or 0n: the member grants a lease of 60 seconds, which nobody renews. */
+    /** Absent or 0n: the member grants a lease of 60 seconds, which is not renewed. */
     lease?: LeaseId | undefined;
   };
   unlock: { key: Uint8Array };
-  /** etcd's election service: enters the election, and answers once the candidate leads. */
+  /** etcd's election service: enters the election, and responds once the candidate is the leader. */
   campaign: {
     name: Uint8Array;
     value: Uint8Array;
@@ -159,12 +167,12 @@ export interface QueueRequests {
   leader: { name: Uint8Array };
 }
 
-/** Users, roles and logins. */
+/** Users, roles and authentication. */
 export interface AuthRequests {
   authEnable: object;
   authDisable: object;
   authStatus: object;
-  /** Asks for a token, which identifies the user in later requests. */
+  /** Requests a token, which identifies the user in later requests. */
   authenticate: { name: string; password: string };
   userAdd: { name: string; password: string; options?: UserOptions | undefined };
   userGet: { name: string };
@@ -211,12 +219,12 @@ export type CampaignRequest = OfKind<Requests, "campaign">;
 export type AuthenticateRequest = OfKind<Requests, "authenticate">;
 
 export type SortOrder = "none" | "ascend" | "descend";
-/** The field to sort by: "create" and "mod" are the two revisions. */
+/** The field to sort by. "create" and "mod" mean the create revision and the mod revision. */
 export type SortTarget = "key" | "version" | "create" | "mod" | "value";
 
 export type CompareResult = "equal" | "greater" | "less" | "notEqual";
 
-/** A condition of a transaction, made by `compare`. */
+/** A condition of a transaction, created by `compare`. */
 export type Compare = {
   readonly key: Uint8Array;
   readonly rangeEnd?: Uint8Array | undefined;
@@ -232,8 +240,8 @@ export type Compare = {
 export type LeaseOrder = "id" | "end";
 
 /**
- * "nospace": the state of a member is larger than its quota. "corrupt" is etcd's alarm for a member whose data differs;
- * quorate never raises it by itself.
+ * "nospace": a member's state exceeds its quota. "corrupt": etcd's alarm for a member whose data has diverged. quorate
+ * never raises "corrupt" by itself.
  */
 export type AlarmType = "nospace" | "corrupt";
 
@@ -243,16 +251,16 @@ export interface LeaderKey {
   readonly name: Uint8Array;
   /** The leader's key: `<name>/<lease in hexadecimal>`. */
   readonly key: Uint8Array;
-  /** The fencing token: the create revision of the key. Each leader has a higher token than all leaders before. */
+  /** The fencing token: the create revision of the key. Each leader has a higher token than all earlier leaders. */
   readonly revision: number;
-  /** The leader's lease. The leadership ends with it. */
+  /** The leader's lease. The leadership is lost when this lease expires or is revoked. */
   readonly lease: LeaseId;
 }
 
 export interface UserOptions {
-  /** The user cannot log in with a password. */
+  /** The user cannot authenticate with a password. */
   readonly noPassword?: boolean | undefined;
 }
 
-/** The longest TTL of a lease, in seconds. It is etcd's limit: about 285 years. */
+/** The maximum TTL of a lease, in seconds. It is etcd's limit: about 285 years. */
 export const TTL_MAX = 9_000_000_000;

@@ -1,23 +1,24 @@
 /**
- * The rights that a request needs while authentication is enabled. A transaction needs the rights for both of its
- * branches.
+ * The permissions that a request requires while authentication is enabled. A transaction requires the permissions for
+ * both of its branches.
  */
 import { decodeUtf8, equalBytes } from "../base/bytes.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { isOneKey, prefixEnd, type Span, ZERO } from "./range.ts";
 import type { Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest } from "./requests.ts";
 
-/** The rights of a caller. */
+/** The permissions of a caller. */
 export interface Rights {
   read(key: Uint8Array, rangeEnd?: Uint8Array): boolean;
-  /** The parts of a span that the caller may read, ascending. */
+  /** The parts of a span that the caller may read, in ascending order. */
   readable(span: Span): readonly Span[];
   write(key: Uint8Array, rangeEnd?: Uint8Array): boolean;
   /**
-   * May renew the lease, revoke it, or put a key on it. True if there is no such lease, so that the answer can say so.
+   * Whether the caller may renew the lease, revoke it, or attach a key to it. True if the lease does not exist, so that
+   * the response can report that.
    */
   useLease(id: LeaseId): boolean;
-  /** May read all keys on the lease. Without an id: on all leases. */
+  /** Whether the caller may read all keys attached to the lease. Without an id: to all leases. */
   readLease(id?: LeaseId): boolean;
   readonly isRoot: boolean;
   isUser(name: string): boolean;
@@ -41,7 +42,9 @@ export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, rights:
   return rights.write(key, rangeEnd) && (prevKv !== true || rights.read(key, rangeEnd));
 }
 
-/** `leases`: those that were checked already. Each is checked once, because that visits all keys on the lease. */
+/**
+ * `leases` holds the leases that are already checked. Each is checked only once, because the check visits all its keys.
+ */
 export function mayRunTxn(
   { compare, success, failure }: TxnRequest,
   rights: Rights,
@@ -69,7 +72,7 @@ function mayRunOp(op: RequestOp, rights: Rights, leases: Set<LeaseId>): boolean 
   }
 }
 
-/** Names the first right that a refused request lacks. `isAllowed` is the rule of the request. */
+/** Describes the first permission that a denied request lacks. `isAllowed` is the request's rule. */
 export function lackOf(isAllowed: (rights: Rights) => boolean, rights: Rights): string {
   let lack: string | undefined;
   const noted = (is: boolean, what: string): boolean => {

@@ -9,14 +9,14 @@ export interface Results {
     revision: Revision;
     kvs: readonly KeyValue[];
     more: boolean;
-    /** How many keys of the range exist at the revision that was read. Filters and `limit` do not change it. */
+    /** The number of keys in the range at the revision that was read, regardless of filters and `limit`. */
     count: number;
   };
   level: {
     revision: Revision;
-    /** In the order of their bytes. */
+    /** In byte order. */
     entries: readonly LevelEntry[];
-    /** More entries follow after the last one. */
+    /** True if more entries follow. */
     more: boolean;
   };
   put: { revision: Revision; prevKv?: KeyValue | undefined };
@@ -27,7 +27,7 @@ export interface Results {
   leaseGrant: {
     revision: Revision;
     id: LeaseId;
-    /** Seconds: the TTL of the request, or the server's minimum if that is higher. */
+    /** In seconds: the requested TTL, or the server's minimum if that is higher. */
     ttl: number;
   };
   leaseRevoke: {
@@ -36,44 +36,44 @@ export interface Results {
   };
   leaseKeepAlive: {
     id: LeaseId;
-    /** Seconds, counted from when the request was sent. 0 if there is no such lease. */
+    /** In seconds, counted from when the request was sent. 0 if the lease does not exist. */
     ttl: number;
   };
   leaseTimeToLive: {
     id: LeaseId;
-    /** Whole seconds left; 0 or less when overdue, -1 if there is no such lease. */
+    /** The remaining TTL in whole seconds; 0 or less when overdue, -1 if the lease does not exist. */
     ttl: number;
-    /** The TTL that was granted, in seconds. 0 if there is no such lease. */
+    /** The granted TTL in seconds. 0 if the lease does not exist. */
     grantedTtl: number;
-    /** The keys on the lease, ascending. Empty unless the request has set `keys`. */
+    /** The attached keys, in ascending order. Empty unless the request set `keys`. */
     keys: readonly Uint8Array[];
   };
   leaseList: {
-    /** The ids of all leases, ascending. */
+    /** The ids of all leases, in ascending order. */
     leases: readonly LeaseId[];
   };
   leases: {
     leases: readonly LeaseDetails[];
-    /** There are more leases. */
+    /** True if more leases follow. */
     more: boolean;
   };
   register: {
-    /** 0 if the cluster is a real etcd, which registers no clients. */
+    /** 0 if the cluster is a real etcd, which has no client sessions. */
     clientId: number;
   };
   members: {
     /** The member added, for `memberAdd`. */
     member?: Member | undefined;
     members: readonly Member[];
-    /** For `memberList`: the id by which the members recognise each other. A joining member needs it. */
+    /** For `memberList`: the cluster id that peers use to recognize each other. A joining member needs it. */
     peerClusterId?: ClusterId | undefined;
   };
   moveLeader: object;
   status: StatusResult;
   vitals: { members: readonly WiredVitals[] };
   /**
-   * Alarms, sorted by member. The request's action decides which: `get` returns the active alarms, `activate` the alarm
-   * raised, and `deactivate` the alarms released, possibly none.
+   * Alarms, sorted by member. `get` returns the active alarms, `activate` the raised alarm, and `deactivate` the
+   * disarmed alarms, possibly none.
    */
   alarm: { alarms: readonly Alarm[] };
   hashKv: HashKvResult;
@@ -82,16 +82,16 @@ export interface Results {
     revision: Revision;
     session: number;
     bytes: Uint8Array;
-    /** The snapshot is complete, and the member has closed its session. `bytes` is empty in this last part. */
+    /** True if the snapshot is complete, and the member has closed its session. `bytes` is empty in this last chunk. */
     isLast: boolean;
-    /** About how many bytes the whole snapshot has. Never 0. */
+    /** The estimated size of the whole snapshot in bytes. Never 0. */
     aboutBytes: number;
-    /** The member's release. */
+    /** The member's version. */
     version: string;
   };
   lock: {
     key: Uint8Array;
-    /** The key's create revision: the fencing token. etcd's answer does not have it. */
+    /** The fencing token: the key's create revision. etcd's response does not include it. */
     token: Revision;
   };
   unlock: object;
@@ -99,14 +99,14 @@ export interface Results {
   proclaim: object;
   resign: object;
   leader: { kv: KeyValue };
-  /** The result of changing users or roles, or of turning authentication on or off. */
+  /** The result of changing users or roles, or of enabling or disabling authentication. */
   users: {
     /** The store's revision. The change applies to every write after this revision. */
     revision: Revision;
   };
   authStatus: {
     enabled: boolean;
-    /** Counts changes of users and roles. */
+    /** Incremented by each change to users and roles. */
     authRevision: number;
   };
   authenticate: { token: string };
@@ -135,17 +135,17 @@ export type SnapshotPartResult = OfKind<Results, "snapshot">;
 
 export interface StatusResult {
   readonly kind: "status";
-  /** The newest revision of the member's store. */
+  /** The current revision of the member's store. */
   readonly revision: Revision;
   /** The version of quorate that the member runs. */
   readonly version: string;
   /** The size of the state on disk in bytes, never below `dbSizeInUse`. */
   readonly dbSize: number;
-  /** The bytes of all records in the state. The quota limits these. */
+  /** The total size of all records in the state, in bytes. The quota applies to this size. */
   readonly dbSizeInUse: number;
   /** The quota in bytes; 0 if there is none. */
   readonly dbSizeQuota: number;
-  /** The leader that the member follows, or the member itself if it leads. Absent if it knows no leader. */
+  /** The id of the current leader, which may be this member. Absent if the member knows no leader. */
   readonly leader?: MemberId | undefined;
   /** The index of the last entry in its Raft log. */
   readonly raftIndex: number;
@@ -153,16 +153,16 @@ export interface StatusResult {
   readonly raftTerm: number;
   /** The index of the last entry that the member has applied. */
   readonly raftAppliedIndex: number;
-  /** Problems of the member, for example a raised alarm. */
+  /** The member's current problems, for example an active alarm. */
   readonly errors: readonly string[];
-  /** The member has no vote. */
+  /** True if the member is a learner, which does not vote. */
   readonly isLearner: boolean;
   /** A hash of all replicated data. Members with the same `raftAppliedIndex` have the same hash. */
   readonly stateHash: string;
 }
 export interface HashKvResult {
   readonly kind: "hashKv";
-  /** The newest revision of the member's store. */
+  /** The current revision of the member's store. */
   readonly revision: Revision;
   /** The hash of the history from `compactRevision` to `hashRevision`. */
   readonly hash: number;
@@ -171,38 +171,38 @@ export interface HashKvResult {
   /** The last revision that the hash includes. */
   readonly hashRevision: number;
 }
-/** A folder or a key of `client.level()`. */
+/** A folder or a key in the response of `client.level()`. */
 export interface LevelEntry {
-  /** The whole key. For a folder: the common beginning of its keys, up to and including the separator. */
+  /** The full key. For a folder: the common prefix of its keys, including the separator. */
   readonly key: Uint8Array;
   readonly isFolder: boolean;
-  /** How many keys are in the folder, at all depths. 1,001 means "more than 1,000". For a key: 1. */
+  /** The number of keys in the folder, at all depths. 1,001 means "more than 1,000". For a key: 1. */
   readonly count: number;
   /** The revision of the key's last put. For a folder: 0. */
   readonly modRevision: Revision;
 }
-/** A lease as `client.lease.details()` returns it. */
+/** A lease in the response of `client.lease.details()`. */
 export interface LeaseDetails {
   readonly id: LeaseId;
-  /** Whole seconds left; 0 or less when overdue. */
+  /** The remaining TTL in whole seconds; 0 or less when overdue. */
   readonly ttl: number;
-  /** The TTL that was granted, in seconds. */
+  /** The granted TTL in seconds. */
   readonly grantedTtl: number;
-  /** How many keys are on the lease. Keys that the user may not read do not count. */
+  /** The number of attached keys, excluding those that the user has no permission to read. */
   readonly keys: number;
   /** One of these keys. */
   readonly key?: Uint8Array | undefined;
 }
-/** Another member, as one member sees it. */
+/** One member's view of a peer. */
 export interface PeerVitals {
   readonly id: MemberId;
   readonly isConnected: boolean;
-  /** The last entry of its log that the leader knows of. 0 if the member that answers does not lead. */
+  /** The peer's last log index known to the leader. 0 if the responding member is not the leader. */
   readonly index: number;
 }
 /**
- * A member's figures and their names, so that members and clients of different releases understand each other
- * (health/figures.ts).
+ * A member's stats on the wire. They include the field names, so that members and clients of different releases stay
+ * compatible (health/stats.ts).
  */
 export interface WiredVitals {
   readonly member: Member;
@@ -215,22 +215,22 @@ export interface WiredVitals {
   /** Each sample has values only for the first names in `figures`. */
   readonly samples: readonly (readonly number[])[];
   readonly peers: readonly PeerVitals[];
-  /** What people type instead of `quorate`. Only from members that no other machine can reach. */
+  /** The command that users type in place of `quorate`. Sent only by members that no other machine can reach. */
   readonly ownCommand?: string | undefined;
-  /** The command that starts each member of the same machine again. */
+  /** The commands that restart each member on the same machine. */
   readonly starts?: readonly StartCommand[] | undefined;
 }
 export interface StartCommand {
   readonly name: string;
   readonly command: string;
 }
-/** An alarm about one member. */
+/** An alarm for one member. */
 export interface Alarm {
   readonly member: MemberId;
   readonly alarm: AlarmType;
 }
 
-/** An answer: the result and its header. */
+/** A response: the result and its header. */
 export type Response<R extends Result = Result> = { readonly header: ResponseHeader; readonly result: R };
 
 type UsersCommandKind = Exclude<AuthRequest["kind"], Result["kind"]>;

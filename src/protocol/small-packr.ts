@@ -1,6 +1,6 @@
 /**
- * A small replacement for msgpackr, with a thirtieth of its code. It writes the same bytes for quorate's messages. The
- * build for browsers uses it in place of "msgpackr/pack" (scripts/build.mjs). On Node.js msgpackr is faster.
+ * A minimal msgpack encoder, with a thirtieth of msgpackr's code. It writes the same bytes for quorate's messages. The
+ * browser build uses it in place of "msgpackr/pack" (scripts/build.mjs). On Node.js, msgpackr is faster.
  */
 import { encodeUtf8 } from "../base/bytes.ts";
 
@@ -68,7 +68,10 @@ export class Packr {
     this.#bytes.set(bytes, at);
   }
 
-  /** Returns where the next `length` bytes go. May replace `#bytes` and `#view`, so call this before you use them. */
+  /**
+   * Reserves `length` bytes, and returns their offset. May replace `#bytes` and `#view`, so call this before using
+   * them.
+   */
   #take(length: number): number {
     const at = this.#at;
     this.#at += length;

@@ -1,4 +1,4 @@
-/** One port has two names: quorate's clients reach it as `ws://`, etcd's as `http://`. */
+/** One port has two URL schemes: quorate's clients reach it as `ws://`, and etcd's clients as `http://`. */
 
 export function webSocketUrl(url: string): string {
   return url.replace(/^http(s?):/, "ws$1:");

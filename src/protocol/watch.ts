@@ -1,4 +1,4 @@
-/** The messages of a watch stream, in etcd's shapes (etcd-semantics 4.1). */
+/** The messages of a watch stream, modeled on etcd's (etcd-semantics 4.1). */
 import type { KeyValue, ResponseHeader } from "./key-value.ts";
 
 /** etcd's WatchCreateRequest. */
@@ -16,13 +16,14 @@ export interface WatchCreate {
   readonly progressNotify?: boolean | undefined;
   readonly fragment?: boolean | undefined;
   /**
-   * The client has seen all changes of these keys before `startRevision`. So if that revision is compacted, the watcher
-   * still continues, as long as no compacted revision from there on changed these keys. etcd does not have this option.
+   * True if the client has seen all changes to these keys before `startRevision`. If that revision is compacted, the
+   * watcher then still resumes, as long as no compacted revision from there on changed these keys. etcd does not have
+   * this option.
    */
   readonly resumed?: boolean | undefined;
   /**
-   * Leaves out changes of keys that the user may not read. Without it, one such key refuses the watcher. etcd does not
-   * have this option.
+   * Filters out events for keys that the user has no permission to read. Without it, one such key gets the watcher
+   * rejected. etcd does not have this option.
    */
   readonly onlyReadable?: boolean | undefined;
 }
@@ -32,7 +33,9 @@ export type WatchRequest =
   | { readonly kind: "cancel"; readonly watchId: number }
   | { readonly kind: "progress" };
 
-/** Follows an election, for etcd's election service. Each new leader or new value of a leader comes as a put. */
+/**
+ * Observes an election, for etcd's election service. Each new leader, and each new value of a leader, arrives as a put.
+ */
 export interface ObserveRequest {
   readonly kind: "observe";
   readonly name: Uint8Array;
@@ -43,29 +46,29 @@ export interface WireEvent {
   /** A deletion has only the key and its revision. */
   readonly kv: KeyValue;
   readonly prevKv?: KeyValue | undefined;
-  /** The key was deleted because its lease expired. etcd's events do not have this field. */
+  /** Set if the key was deleted because its lease expired. etcd's events do not have this field. */
   readonly expired?: true;
 }
 
-/** A message without its header. */
+/** A watch response without its header. */
 export interface WatchUpdate {
-  /** -1: a refused creation, or progress of all watchers of the stream. */
+  /** -1 for a rejected create request, or for a progress notification to all watchers of the stream. */
   readonly watchId: number;
   readonly created: boolean;
   readonly canceled: boolean;
   readonly compactRevision: number;
   readonly cancelReason: string;
-  /** The next message continues this one. */
+  /** True if the next response continues this one. */
   readonly fragment: boolean;
   readonly events: readonly WireEvent[];
 }
 
-/** etcd's WatchResponse. The header's revision is 0 if a compaction ended the watcher. */
+/** etcd's WatchResponse. The header's revision is 0 if a compaction cancelled the watcher. */
 export interface WatchResponse extends WatchUpdate {
   readonly header: ResponseHeader;
 }
 
-/** Each key-value counts as this many bytes more than its key and value. */
+/** The bytes counted for each key-value, in addition to its key and value. */
 const EVENT_OVERHEAD = 48;
 
 export function weightOf({ kv, prevKv }: WireEvent): number {

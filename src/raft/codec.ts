@@ -1,5 +1,5 @@
 /**
- * Messages, entries and configurations as bytes. The code is written by hand to be fast, because every append goes
+ * The encoding of Raft messages, entries and configurations. It is written by hand for speed, because every append goes
  * through it. Numbers are big-endian. Malformed bytes throw a `RangeError` (J7).
  *
  * A name's position in the lists below is its number on the wire: only append to them.
@@ -301,7 +301,7 @@ function readMessage(r: ByteReader, kind: Message["kind"]): Message {
   }
 }
 
-/** Returns what is wrong with a message, if anything. No correct member sends a wrong message (J7). */
+/** Returns why a message is invalid, if it is. No correct member sends an invalid message (J7). */
 export function messageFault(message: Message): string | undefined {
   switch (message.kind) {
     case "append": {

@@ -5,31 +5,34 @@ import type { HardState } from "./ready.ts";
 
 export interface RaftConfig {
   readonly id: MemberId;
-  /** Ticks without a leader before an election. Default 50: 1,000 ms at 20 ms a tick. */
+  /** Ticks without a leader before an election. Default 50: 1,000 ms at 20 ms per tick. */
   readonly electionTicks: number;
   /** Ticks between two heartbeats of the leader. Default 5. */
   readonly heartbeatTicks: number;
   readonly maxMessageBytes: number;
   readonly inflightCountMax: number;
   readonly inflightBytesMax: number;
-  /** With more bytes of unapplied proposals than this, the leader refuses new ones as "busy" (U1). */
+  /** Backpressure: with more bytes of unapplied proposals than this, the leader rejects new ones as "busy" (U1). */
   readonly uncommittedBytesMax: number;
   /** While entries of this many bytes wait to be applied, the state machine gets no more (Q4). */
   readonly applyBytesMax: number;
   readonly pendingReadsMax: number;
   /**
-   * Returns a random election timeout in ticks: between `electionTicks` and twice that. Raft uses no other random
-   * number (J4).
+   * Returns a randomized election timeout in ticks: between `electionTicks` and twice that (thesis 3.4). Raft uses no
+   * other randomness (J4).
    */
   readonly electionTimeout: () => number;
   /**
-   * Returns the data of the entry with which this member, as a new leader, begins its term. Default: none, because the
-   * entry only has to exist.
+   * Returns the data of the entry that this member appends when it becomes the leader. Default: empty, a no-op entry,
+   * because the entry only has to exist.
    */
   readonly openingData?: (() => Uint8Array) | undefined;
 }
 
-/** The state on disk when the member started (G1). The host, which is the code around the Raft core, has read it. */
+/**
+ * The persisted state at the member's start (thesis 3.8; G1). The host, which is the code around the Raft core, has
+ * read it.
+ */
 export interface Restored {
   readonly hardState: HardState;
   /** The entry before `entries`. Index 0 and term 0 for a new member that joins a cluster. */

@@ -1,4 +1,4 @@
-/** Elections, pre-votes, leadership transfer (raft-notes section 3). */
+/** Leader election, pre-vote and leadership transfer (thesis 3.4, 9.6 and 3.10; raft-notes section 3). */
 import { fail } from "../base/assert.ts";
 import { EMPTY } from "../base/bytes.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -26,8 +26,8 @@ function promotable(core: CoreState): boolean {
 }
 
 /**
- * While a member hears from its leader, it votes only in a leadership transfer. So candidates cannot depose a healthy
- * leader (E11).
+ * Leader stickiness. While a member hears from its leader, it votes only in a leadership transfer. So candidates cannot
+ * depose a healthy leader (thesis 4.2.3; E11).
  */
 export function isSticky(core: CoreState): boolean {
   return core.leader !== undefined && core.electionElapsed < core.config.electionTicks;
@@ -43,7 +43,7 @@ function tickLeader(core: CoreState): void {
   const { electionTicks, heartbeatTicks } = core.config;
   if (core.leadTransferee !== undefined) {
     core.transferElapsed += 1;
-    // The target did not take over in time: accept proposals again (X3).
+    // The transferee did not take over in time: abort the transfer, and accept proposals again (thesis 3.10; X3).
     if (core.transferElapsed >= electionTicks) {
       core.leadTransferee = undefined;
       if (core.conf.autoLeave) maybeLeaveJoint(core);
@@ -54,14 +54,14 @@ function tickLeader(core: CoreState): void {
     if (!checkQuorum(core)) return;
   }
   core.heartbeatElapsed += 1;
-  // A read round first asks only some members. One of them may be down, so ask all at the next tick.
+  // A read round first goes to only some members. One of them may be down, so broadcast at the next tick.
   const overdue = core.reads.round.length > 0 && core.askedAll < core.reads.newest && core.removedAt === 0;
   if (core.heartbeatElapsed >= heartbeatTicks || overdue) broadcastHeartbeat(core);
 }
 
 /**
- * The leader checks once per election timeout whether a quorum has answered since the last check. If not, it steps down
- * (C1, C4).
+ * CheckQuorum. Once per election timeout, the leader checks whether a quorum has responded since the last check. If
+ * not, it steps down (thesis 6.2; C1, C4).
  */
 function checkQuorum(core: CoreState): boolean {
   const self = core.peer(core.id);
@@ -79,7 +79,7 @@ export function campaign(core: CoreState, transfer: boolean): void {
   else becomePreCandidate(core);
 }
 
-/** Asks the voters whether they would vote for this member. Does not raise the term (P1). */
+/** Pre-vote: asks the voters whether they would vote for this member. Does not increment the term (thesis 9.6; P1). */
 function becomePreCandidate(core: CoreState): void {
   core.role = "preCandidate";
   core.setLeader(undefined);
@@ -102,14 +102,14 @@ function becomeCandidate(core: CoreState, transfer: boolean): void {
 }
 
 /**
- * A vote request waits until the candidate's log and term are on disk (E14). A pre-vote elects nobody, so its request
- * leaves at once. What would happen otherwise? n1 leads five members. Entry 3 is on the disks of n1 and n2, and only in
- * the memory of n3:
+ * A vote request waits until the candidate's log and term are persisted (E14). A pre-vote elects no leader, so its
+ * request is sent at once. Without the wait, a committed entry could be lost. Say n1 leads five members. Entry 3 is on
+ * the disks of n1 and n2, and only in the memory of n3:
  *
- *     n3 asks n2 for its vote in term 3, with entry 3. n2 begins to write its vote, on a slow disk.
- *     n3 loses power, and forgets entry 3 and term 3. It starts again.
+ *     n3 requests the vote of n2 in term 3, with entry 3. n2 begins to persist its vote, on a slow disk.
+ *     n3 loses power, and with it entry 3 and term 3. It restarts.
  *     n4 gets entry 3. Three of five disks have it, so n1 commits it.
- *     n3 asks n5 for its vote in term 3 again, now without entry 3. n5 agrees.
+ *     n3 requests the vote of n5 in term 3 again, now without entry 3. n5 grants it.
  *     The vote of n2 arrives. n3 has three votes, and leads without the committed entry 3.
  */
 function requestVotes(core: CoreState, kind: RequestVote["kind"], at: number, transfer: boolean): void {
@@ -132,8 +132,8 @@ function requestVotes(core: CoreState, kind: RequestVote["kind"], at: number, tr
 
 export function maybeWin(core: CoreState): void {
   if (voteResult(core.conf, core.tally) !== "won") return;
-  // The candidate's own vote must be on disk. Otherwise the new leader could crash, forget the term, and be elected
-  // again in the same term with another log (E6, B01).
+  // The candidate's own vote must be persisted. Otherwise the new leader could crash, lose the term, and be elected
+  // again in the same term with another log (thesis 3.8; E6, B01).
   if (core.writes.voteDurable(core.term, core.id)) becomeLeader(core);
 }
 
@@ -180,9 +180,9 @@ export function handleVoteRequest(core: CoreState, from: MemberId, message: Requ
 }
 
 /**
- * If two members ask for pre-votes at the same time, both could get them. Then each would vote for itself, and neither
- * would win. So the member with the less complete log gives way. If the logs are equal, the member with the higher id
- * gives way (docs/internals/decisions/0012).
+ * Avoids a split vote. If two members request pre-votes at the same time, both could get them. Then each would vote for
+ * itself, and neither would win. So the member with the less up-to-date log withdraws. If the logs are equal, the
+ * member with the higher id withdraws (docs/internals/decisions/0012).
  */
 function maybeGiveWay(core: CoreState, rival: MemberId, last: EntryId): void {
   if (rival > core.id && compareEntryIds(last, core.lastId) === 0) return;
@@ -190,7 +190,7 @@ function maybeGiveWay(core: CoreState, rival: MemberId, last: EntryId): void {
   core.tally.clear();
 }
 
-/** Only each member's first answer in the current election counts (E7). */
+/** Only each member's first response in the current election counts (E7). */
 export function handleVoteResponse(core: CoreState, from: MemberId, message: VoteResponse): void {
   const preVote = message.kind === "preVoteResponse";
   if (core.role !== (preVote ? "preCandidate" : "candidate")) return;
@@ -207,8 +207,8 @@ export function handleVoteResponse(core: CoreState, from: MemberId, message: Vot
 }
 
 /**
- * Vote requests and answers carry their sender's commit index. If this log holds the same entry, the entry is committed
- * here too (M13).
+ * Vote requests and responses carry their sender's commit index. If this log holds the same entry, the entry is
+ * committed here too (M13).
  */
 export function takeCommitHint(core: CoreState, message: RequestVote | VoteResponse): void {
   if (core.role === "leader" || core.log.termAt(message.commit) !== message.commitTerm) return;
@@ -216,7 +216,7 @@ export function takeCommitHint(core: CoreState, message: RequestVote | VoteRespo
   if (core.role !== "follower" && confChangePending(core)) becomeFollower(core, core.term, undefined);
 }
 
-/** The leader asks this member to take over: campaign at once (X5). */
+/** The leader transfers its leadership to this member: campaign at once (thesis 3.10; X5). */
 export function handleTimeoutNow(core: CoreState, from: MemberId, message: TimeoutNow): void {
   if (core.role !== "follower" || core.leader !== from) return;
   if (compareEntryIds(core.lastId, { term: message.lastTerm, index: message.lastIndex }) < 0) return;

@@ -5,16 +5,21 @@ export interface EntryId {
   readonly index: LogIndex;
 }
 
-/** "normal" holds a command, or nothing if a new leader appended it. "confChange" holds an encoded `ConfChange`. */
+/**
+ * "normal" holds a command, or is empty as the no-op entry of a new leader. "confChange" holds an encoded `ConfChange`.
+ */
 export type EntryKind = "normal" | "confChange";
 
-/** Do not change an entry after it is appended, because the log, messages and writes to disk share the object. */
+/** Do not mutate an entry after it is appended, because the log, messages and disk writes share the object. */
 export interface Entry extends EntryId {
   readonly kind: EntryKind;
   readonly data: Uint8Array;
 }
 
-/** Tells which log is more complete: the higher last term wins, then the longer log (Raft paper section 5.4.1). */
+/**
+ * Compares which log is more up to date: the higher last term wins, then the longer log (Raft paper 5.4.1; thesis
+ * 3.6.1).
+ */
 export function compareEntryIds(a: EntryId, b: EntryId): number {
   return a.term !== b.term ? a.term - b.term : a.index - b.index;
 }

@@ -1,13 +1,13 @@
 /**
- * The writes to disk that are under way, in order. When the log is cut, `clip` lowers `last` in each write, so that the
- * cut entries do not count as on disk when the write ends (W5, B17). An example:
+ * The disk writes in flight, in order. When the log is truncated, `clip` lowers `last` in each write, so that the
+ * truncated entries do not count as durable when the write completes (W5, B17). An example:
  *
- *                                                              last of write 1   of write 2   on disk
+ *                                                              last of write 1   of write 2   durable
  *     write 1 begins, with entries 8 and 9                     9                              7
  *     a new leader replaces entries 8 and 9 by another 8       7                              7
  *     write 2 begins, with the new entry 8                     7                 8            7
- *     write 1 ends. The disk has the old entries 8 and 9                         8            7
- *     write 2 ends                                                                            8
+ *     write 1 completes. The disk has the old entries 8 and 9                    8            7
+ *     write 2 completes                                                                       8
  */
 import { fail } from "../base/assert.ts";
 import type { MemberId, Term } from "../base/ids.ts";
@@ -19,17 +19,17 @@ interface Write {
   readonly term: Term;
   readonly votedFor: MemberId | undefined;
   readonly install: SnapshotMeta | undefined;
-  /** The last entry that is on disk after this write. */
+  /** The last entry that is durable after this write. */
   last: number;
 }
 
 export class Writes {
   #outstanding: Write[] = [];
   #handedSeq = 0;
-  /** The term in the newest write, which may be under way. */
+  /** The term in the newest write, which may be in flight. */
   term: Term;
   votedFor: MemberId | undefined;
-  /** The last entry of the log that is on disk. */
+  /** The last entry of the log that is durable. */
   durableIndex: number;
   #durableTerm: Term;
   #durableVote: MemberId | undefined;
@@ -50,7 +50,7 @@ export class Writes {
     return this.#durableTerm === term && this.#durableVote === id;
   }
 
-  /** The log was cut after `last`: later entries on disk no longer belong to it. */
+  /** The log was truncated after `last`: later entries on disk no longer belong to it. */
   clip(last: number): void {
     if (this.durableIndex > last) this.durableIndex = last;
     for (const write of this.#outstanding) if (write.last > last) write.last = last;
@@ -64,7 +64,7 @@ export class Writes {
     return this.#handedSeq;
   }
 
-  /** The writes up to `seq` are on disk (W4). Returns the newest snapshot that they installed, if any. */
+  /** The writes up to `seq` are durable (W4). Returns the newest snapshot that they installed, if any. */
   persisted(seq: number): SnapshotMeta | undefined {
     if (seq > this.#handedSeq) fail("V13", `batch ${seq} was never handed out, the last is ${this.#handedSeq}`);
     let done = 0;

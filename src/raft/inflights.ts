@@ -1,4 +1,7 @@
-/** The appends that a follower has not acknowledged yet, limited in number and bytes (F1). A ring buffer. */
+/**
+ * Flow control for pipelining: the appends in flight to a follower, limited in number and bytes (thesis 10.2.2; F1). A
+ * ring buffer.
+ */
 
 export class Inflights {
   readonly #countMax: number;
@@ -14,7 +17,7 @@ export class Inflights {
     this.#bytesMax = bytesMax;
   }
 
-  /** The last append may exceed the limit on bytes. */
+  /** The last append may exceed the byte limit. */
   get full(): boolean {
     return this.count >= this.#countMax || this.bytes >= this.#bytesMax;
   }

@@ -1,4 +1,4 @@
-/** The log in memory. It includes entries that are not on disk yet. */
+/** The Raft log in memory. It includes entries that are not persisted yet. */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { logIndex } from "../base/ids.ts";
@@ -11,7 +11,7 @@ export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD;
 }
 
-/** The next write to disk deletes all entries from `cutFrom` on, then adds `entries`. */
+/** The next disk write truncates the log from `cutFrom` on, then appends `entries`. */
 export interface Unwritten {
   readonly cutFrom: LogIndex | undefined;
   readonly entries: readonly Entry[];
@@ -22,15 +22,15 @@ const NONE: readonly Entry[] = [];
 /**
  * An example, the log of a leader:
  *
- *     released ... 100 | 101   102       103   104       105      106
+ *    compacted ... 100 | 101   102       103   104       105      106
  *                  base        applied         on disk   commit   last
  *
- * The followers may have entry 105 before the leader's own disk has it. So it is committed, but the leader applies only
- * up to entry 104 (W10). Of entry 100, only the term is left. So a follower that ends with entry 100 gets entry 101,
- * and a follower that ends with entry 99 needs a snapshot.
+ * The followers may have entry 105 before the leader's own disk has it (thesis 10.2.1). So it is committed, but the
+ * leader applies only up to entry 104 (W10). Only the term of entry 100 is still known. So a follower whose log ends
+ * with entry 100 gets entry 101, and a follower whose log ends with entry 99 needs a snapshot.
  */
 export class RaftLog {
-  /** The last entry that was released, or that a snapshot includes. The log begins after it. */
+  /** The last entry that was compacted, or that a snapshot includes. The log begins after it. */
   base: EntryId;
   #entries: Entry[];
   /** The index of the first entry of each term in `#terms`. */
@@ -41,7 +41,7 @@ export class RaftLog {
   #confIndexes: number[] = [];
   /** The first entry that `takeUnwritten` has not returned yet. */
   #unwrittenFrom: number;
-  /** Entries from this index on were cut from the log, but are still on disk. */
+  /** Entries from this index on were truncated in memory, but are still on disk. */
   #cutFrom: number | undefined;
 
   constructor(base: EntryId, entries: readonly Entry[]) {
@@ -117,7 +117,7 @@ export class RaftLog {
     this.#cutFrom = undefined;
   }
 
-  /** Drops the entries up to `index`. The term of the last one stays known (K2). */
+  /** Log compaction: discards the entries up to `index`. The term of the last one stays known (thesis 5.1; K2). */
   release(index: LogIndex): void {
     const term = this.termAt(index);
     if (term === undefined || index > this.lastIndex) fail("K1", `release of unknown entry ${index}`);
@@ -146,15 +146,16 @@ export class RaftLog {
 
   /**
    * Returns the last index, up to `index`, whose term is at most `term`. If another log has `term` at `index`, the two
-   * logs cannot match above the returned index (A7, A9). So the leader need not try one entry after the other. If there
-   * is no such entry, the result is below the base, or 0. An example with the terms of two logs:
+   * logs cannot match above the returned index (A7, A9). So the leader need not probe one entry after the other. If
+   * there is no such entry, the result is below the base, or 0. An example with the terms of two logs:
    *
    *     entry     1  2  3  4  5  6  7  8
    *     leader    1  1  1  4  4  5  5  6
    *     follower  1  1  1  2  2  2  3
    *
-   * The leader sends entry 8, which follows entry 7 of term 5. The follower refuses: its own entry 7 is of term 3. The
-   * leader has no term up to 3 after entry 3, so next it sends entries 4 to 8, and the follower accepts.
+   * The leader sends entry 8, which follows entry 7 of term 5. The follower rejects it: its own entry 7 is of term 3.
+   * All of the leader's entries after entry 3 have a term above 3, so next it sends entries 4 to 8, and the follower
+   * accepts.
    */
   floor(index: number, term: number): number {
     let limit = Math.min(index, this.lastIndex);
@@ -197,7 +198,7 @@ export class RaftLog {
     return this.#entries.slice(start, end);
   }
 
-  /** Returns the changes since the last call, for the next write to disk. */
+  /** Returns the changes since the last call, for the next disk write. */
   takeUnwritten(): Unwritten {
     const start = this.#unwrittenFrom - this.base.index - 1;
     const entries = start < this.#entries.length ? this.#entries.slice(start) : NONE;

@@ -1,8 +1,9 @@
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 
 /**
- * Every list is sorted by id. Only a joint configuration has `votersOutgoing`, the voters before the change. Some of
- * these voters are also in `learnersNext`: they become learners when the joint configuration ends (M1).
+ * A Raft configuration. Every list is sorted by id. Only a joint configuration has `votersOutgoing`, the voters before
+ * the change. Some of these voters are also in `learnersNext`: they become learners when the cluster leaves the joint
+ * configuration (thesis 4.3; M1).
  */
 export interface ConfState {
   readonly voters: readonly MemberId[];
@@ -17,10 +18,10 @@ export interface ConfChangeStep {
   readonly id: MemberId;
 }
 
-/** A change without steps ends a joint configuration. `context` holds data of the host, the code around the core. */
+/** A change without steps leaves a joint configuration. `context` holds data of the host, the code around the core. */
 export interface ConfChange {
   readonly steps: readonly ConfChangeStep[];
-  /** "auto" uses a joint configuration only if more than one voter changes. */
+  /** "auto" uses joint consensus only if more than one voter changes. */
   readonly transition: "auto" | "joint";
   readonly context: Uint8Array;
 }

@@ -1,13 +1,14 @@
 /**
- * Which members vote. A change of one voter takes one step. A change of several voters takes two, so that the old and
- * the new voters never decide without each other (M3). An example: the voter n3 and the learner n4 change places.
+ * Membership changes. A change of one voter takes one step (thesis 4.1). A change of several voters takes two, with
+ * joint consensus, so that the old and the new voters never decide without each other (thesis 4.3; M3). An example: the
+ * voter n3 and the learner n4 swap roles.
  *
  *               voters     votersOutgoing   learners   learnersNext
  *     before    1, 2, 3    -                4          -
  *     joint     1, 2, 4    1, 2, 3          -          3
  *     after     1, 2, 4    -                3          -
  *
- * Learners get all entries, but no majority needs them. In the joint configuration, n3 still votes among the old
+ * Learners get all entries, but do not count towards a quorum. In the joint configuration, n3 still votes among the old
  * voters. So it becomes a learner only at the end (M1).
  */
 import type { MemberId } from "../base/ids.ts";
@@ -36,7 +37,7 @@ function sorted(ids: Iterable<MemberId>): MemberId[] {
   return [...ids].sort(compareIds);
 }
 
-/** Ends a joint configuration. Voters that were to become learners are learners now. */
+/** Leaves a joint configuration. The voters in `learnersNext` become learners. */
 function leave(conf: ConfState): ConfResult {
   if (!isJoint(conf)) return { ok: false, problem: "notJoint" };
   return {
@@ -63,7 +64,7 @@ function withSteps(conf: ConfState, change: ConfChange, outgoing: readonly Membe
     learners.delete(id);
     learnersNext.delete(id);
     if (action === "addVoter") voters.add(id);
-    // An outgoing voter keeps its vote until the joint configuration ends (M1).
+    // An outgoing voter keeps its vote until the cluster leaves the joint configuration (M1).
     else if (action === "addLearner") (outgoing.includes(id) ? learnersNext : learners).add(id);
   }
   return {
@@ -92,7 +93,7 @@ export function changeConf(conf: ConfState, change: ConfChange): ConfResult {
   return { ok: true, conf: withSteps(conf, change, conf.voters) };
 }
 
-/** Returns what is wrong with a configuration, if anything (V9). */
+/** Returns why a configuration is invalid, if it is (V9). */
 export function confFault(conf: ConfState): string | undefined {
   for (const ids of [conf.voters, conf.votersOutgoing, conf.learners, conf.learnersNext]) {
     for (let i = 1; i < ids.length; i++) if (ids[i - 1]! >= ids[i]!) return "ids are not strictly ascending";

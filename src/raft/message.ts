@@ -1,4 +1,4 @@
-/** The messages between members (raft-notes section 2). The transport adds sender and receiver. */
+/** The Raft messages between members (raft-notes section 2). The transport adds sender and receiver. */
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 import type { Entry, EntryKind } from "./entry.ts";
 import type { ConfState } from "./membership-types.ts";
@@ -28,8 +28,8 @@ export interface Append {
   readonly entries: readonly Entry[];
   readonly commit: LogIndex;
   /**
-   * The leader gives a member a new number each time it is added. The answer repeats the number, so that answers from
-   * before a removal do not count (A12).
+   * The leader gives a member a new session number each time it is added. The response echoes the number, so that
+   * responses from before a removal are ignored (A12).
    */
   readonly session: number;
 }
@@ -75,7 +75,7 @@ export interface ForwardPropose {
   readonly kind: "forwardPropose";
   readonly proposals: readonly { readonly ref: number; readonly kind: EntryKind; readonly data: Uint8Array }[];
 }
-/** These proposals are in no log and will never be applied. */
+/** These proposals were rejected: they are in no log and will never be applied. */
 export interface ProposeRefused {
   readonly kind: "proposeRefused";
   readonly refs: readonly number[];
@@ -85,7 +85,7 @@ export interface ForwardRead {
   readonly kind: "forwardRead";
   readonly ref: number;
 }
-/** `index` is undefined if the leader refused the read. */
+/** `index` is undefined if the leader rejected the read. */
 export interface ReadResponse {
   readonly kind: "readResponse";
   readonly ref: number;
@@ -106,7 +106,7 @@ export type Message =
   | ForwardRead
   | ReadResponse;
 
-/** Why a proposal or a read was refused. It had no effect (U3). */
+/** Why a proposal or a read was dropped. It had no effect (U3). */
 export type DropReason = "noLeader" | "transferring" | "busy" | "notMember" | "confChangePending" | "invalid";
 
 export interface Outgoing {

@@ -1,16 +1,16 @@
 /**
- * The leader's view of a member, like etcd's `Progress` (raft-notes section 4).
+ * The leader's view of a member's replication, like etcd's `Progress` (raft-notes section 4).
  *
- *     state       the leader sends                         it ends when the member
- *     probe       one append, and waits for the answer     accepts it: replicate
- *     replicate   appends, without waiting for answers     refuses one, or cannot be reached: probe
- *     snapshot    a snapshot, and no appends               has it: replicate. If the stream ends first: probe
+ *     state       the leader sends                           the state changes when the member
+ *     probe       one append, and waits for the response     accepts it: replicate
+ *     replicate   pipelined appends, without waiting         rejects one, or is unreachable: probe
+ *     snapshot    a snapshot, and no appends                 has it: replicate. If the stream closes first: probe
  *
- * If the log no longer has the next entry for a member, the member comes to `snapshot`. An example without a snapshot:
+ * If the next entry for a member is already compacted, the member enters `snapshot`. An example without a snapshot:
  *
- *     a new leader has entries 1 to 8      probe       match 0   next 8
- *     n2 refuses 8: it has others after 3  probe       match 0   next 4
- *     n2 accepts 4 to 8                    replicate   match 8   next 9
+ *     a new leader has entries 1 to 8         probe       match 0   next 8
+ *     n2 rejects 8: its log differs after 3   probe       match 0   next 4
+ *     n2 accepts 4 to 8                       replicate   match 8   next 9
  */
 import type { MemberId } from "../base/ids.ts";
 import { compareIds } from "../base/ids.ts";
@@ -26,28 +26,31 @@ export interface InflightLimits {
 
 export class Progress {
   readonly id: MemberId;
-  /** A new number each time the member is added, so that answers from before a removal do not count (A12). */
+  /** A new number each time the member is added, so that responses from before a removal are ignored (A12). */
   readonly session: number;
   readonly inflights: Inflights;
   state: ProgressState = "probe";
   /** The last entry known to be on the member's disk. */
   match: number = 0;
   next: number;
-  /** Send no append until the member answers. */
+  /** Send no append until the member responds. */
   paused: boolean = false;
-  /** Send one append now, even if it is empty or the window is full (F2, F3). */
+  /** Send one append now, even if it is empty or the in-flight window is full (F2, F3). */
   force: boolean = false;
-  /** The member has answered since the last quorum check (C2). */
+  /** The member has responded since the last quorum check (C2). */
   recentActive: boolean;
   /** The highest commit index that was sent to the member (A16). */
   sentCommit: number = 0;
   /** The last entry that the member has proposed. Its callers wait until the member learns of the commit. */
   proposed: number = 0;
-  /** The newest read round that the member has answered (R2). */
+  /** The newest read round that the member has acknowledged (R2). */
   readAck: number = 0;
-  /** The number of the member's last answer to a read round. The lower it is, the sooner the member answered. */
+  /**
+   * The sequence number of the member's last response to a read round. The lower it is, the sooner the member
+   * responded.
+   */
   answerOrder: number = 0;
-  /** The heartbeat round that told this member that the leader is removed; 0 before that (M8). */
+  /** The heartbeat round that notified this member that the leader is removed; 0 before that (M8). */
   removalRound: number = 0;
   /** The snapshot stream to this member; 0 if there is none. */
   snapshotSession: number = 0;

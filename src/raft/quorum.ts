@@ -1,6 +1,6 @@
 /**
- * Counts majorities. While the cluster changes from voters 1, 2, 3 to voters 3, 4, 5, both groups need a majority (M3).
- * An example with the last entry that each voter has on its disk:
+ * Quorums. While the cluster changes from voters 1, 2, 3 to voters 3, 4, 5, a quorum needs a majority of both groups
+ * (joint consensus, thesis 4.3; M3). An example with the last entry that each voter has on its disk:
  *
  *     voter         1  2  3  4  5
  *     has entry     9  9  5  7  4
@@ -44,7 +44,9 @@ export function voteResult(conf: ConfState, tally: ReadonlyMap<MemberId, boolean
 const HALVES = ["isVoter", "isVoterOutgoing"] as const;
 const values: number[] = [];
 
-/** The highest value that a majority of the voters has reached, in both halves of a joint configuration (M2). */
+/**
+ * The highest value that a quorum has reached: a majority of the voters, in both halves of a joint configuration (M2).
+ */
 export function quorumReached(peers: readonly Progress[], measure: (peer: Progress) => number): number {
   let reached = Number.POSITIVE_INFINITY;
   for (const half of HALVES) {

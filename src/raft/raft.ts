@@ -1,6 +1,7 @@
 /**
- * The Raft core. The code around it, its host, calls a method for each event, and carries out the work that `takeReady`
- * and `takePersist` return. There is no I/O, clock or promise here: the same calls always give the same results.
+ * The Raft core. The code around it, its host, calls a method for each event, and does the work that `takeReady` and
+ * `takePersist` return. It is deterministic, without I/O, clock or promises: the same calls always give the same
+ * results.
  *
  * This file has the rules about terms. The other rules are in the files beside it. Ids such as A7 refer to
  * docs/internals/spec/raft-notes.md.
@@ -64,11 +65,11 @@ export interface RaftStatus {
   readonly applied: LogIndex;
   readonly lastIndex: LogIndex;
   readonly persistedIndex: LogIndex;
-  /** The member's vote in this term is on disk. */
+  /** The member's vote in this term is persisted. */
   readonly voteDurable: boolean;
   readonly base: EntryId;
   readonly conf: ConfState;
-  /** Includes this member. Empty unless it leads. */
+  /** Includes this member. Empty unless it is the leader. */
   readonly progress: readonly PeerStatus[];
   readonly uncommittedBytes: number;
   readonly leadTransferee: MemberId | undefined;
@@ -156,16 +157,16 @@ export class Raft {
     const { kind, term } = message;
     const asks = kind === "requestVote" || kind === "requestPreVote";
     const leads = kind === "append" || kind === "heartbeat" || kind === "installSnapshot";
-    // A candidate must not depose a healthy leader (T2).
+    // A candidate must not depose a healthy leader (thesis 4.2.3; T2).
     if (asks && term > core.term && !message.transfer && isSticky(core)) return false;
     if (asks || kind === "voteResponse" || kind === "preVoteResponse") takeCommitHint(core, message);
     if (term > core.term) {
-      // A pre-vote names the term of an election that may never begin, so do not adopt it (T3). A refusal carries its
-      // sender's real term (T4, B31).
+      // A pre-vote names the term of an election that may never begin, so do not adopt it (thesis 9.6; T3). A rejection
+      // carries its sender's real term (T4, B31).
       const hypothetical = kind === "requestPreVote" || (kind === "preVoteResponse" && message.granted);
       if (!hypothetical) becomeFollower(core, term, leads ? from : undefined);
     } else if (term < core.term) {
-      // Without an answer, the sender could keep its old term for ever (T6, T7).
+      // Without a response, the sender could keep its stale term for ever (T6, T7).
       if (kind === "append" || kind === "heartbeat") answerStaleLeader(core, from);
       return kind === "requestPreVote";
     }
@@ -180,7 +181,8 @@ export class Raft {
 
   /**
    * On the leader, each `ref` comes back once, in `Ready.placed` or `Ready.dropped`. Other members forward the
-   * proposals to the leader. A `ref` then comes back only if the leader refuses the proposal, and the refusal arrives.
+   * proposals to the leader. A `ref` then comes back only if the leader rejects the proposal, and the rejection
+   * arrives.
    */
   propose(proposals: readonly { readonly ref: number; readonly data: Uint8Array }[]): void {
     const core = this.#core;
@@ -244,7 +246,7 @@ export class Raft {
     for (const [reason, refs] of refused) core.send(from, { kind: "proposeRefused", refs, reason });
   }
 
-  /** Returns the id of the new entry, or why the proposal was refused (U1 to U3). */
+  /** Returns the id of the new entry, or why the proposal was dropped (U1 to U3). */
   #place(kind: EntryKind, data: Uint8Array, own: boolean): EntryId | DropReason {
     if (kind === "confChange") {
       try {
@@ -270,23 +272,23 @@ export class Raft {
 
   #refusal(own: boolean): DropReason | undefined {
     const core = this.#core;
-    // A removed leader leads until a quorum knows of the removal, but accepts no proposals (M8).
+    // A removed leader leads until a quorum knows of the removal, but accepts no proposals (thesis 4.2.2; M8).
     if (!isVoter(core.conf, core.id)) return own ? "notMember" : "noLeader";
     return core.leadTransferee === undefined ? undefined : "transferring";
   }
 
-  /** Use a new `ref` for each attempt, so that a late answer cannot confirm a newer read (R8). */
+  /** Use a new `ref` for each attempt, so that a late response cannot confirm a newer read (R8). */
   readIndex(ref: number): void {
     acceptRead(this.#core, ref, undefined);
   }
 
   /**
-   * Returns false if this member does not lead or the target is no voter. To cancel a transfer, pass the member's own
-   * id. The call then returns whether a transfer was running.
+   * Returns false if this member is not the leader or the target is not a voter. To cancel a transfer, pass the
+   * member's own id. The call then returns whether a transfer was in progress.
    */
   transferLeader(target: MemberId): boolean {
     const done = transferLeader(this.#core, target);
-    // A joint configuration may have waited for the end of the transfer (X3).
+    // Leaving a joint configuration may have been delayed by the transfer (X3).
     if (this.#core.conf.autoLeave) maybeLeaveJoint(this.#core);
     return done;
   }
@@ -304,7 +306,7 @@ export class Raft {
 
   /**
    * Returns the work that can be done at once, if there is any. `hold` says which appends wait for a later call, which
-   * then sends more entries in one message.
+   * then batches more entries into one message.
    */
   takeReady(hold: Hold = "nothing"): Ready | undefined {
     const core = this.#core;
@@ -314,7 +316,7 @@ export class Raft {
     }
     this.holdsAppends = core.sendDue;
     const committed = this.#takeCommitted();
-    // The disk already holds everything that these messages promise, so they can leave now.
+    // Everything that these messages vouch for is already persisted, so they can be sent now.
     if (core.messagesAfter.length > 0 && core.clean && core.writes.idle) {
       core.checkPromises(core.writes.durableIndex);
       for (const message of core.messagesAfter) core.messages.push(message);
@@ -382,8 +384,8 @@ export class Raft {
   }
 
   /**
-   * Returns all changes since the last call that must go to disk, as one write. The next write may begin before this
-   * one ends (S4).
+   * Returns all changes since the last call that must be persisted, as one write. The next write may begin before this
+   * one completes (S4).
    */
   takePersist(): PersistBatch | undefined {
     const core = this.#core;
@@ -400,7 +402,7 @@ export class Raft {
     return { seq, hardState, cutFrom, entries, install, messagesAfter };
   }
 
-  /** This write and all earlier ones are on disk (W4). */
+  /** Call this when this write and all earlier ones are durable (W4). */
   persisted(seq: number): void {
     const core = this.#core;
     const installed = core.writes.persisted(seq);
@@ -439,7 +441,7 @@ export class Raft {
 
   /**
    * Call this for a configuration change, before `applied`. If `change` is undefined, the change is rejected (M6).
-   * Returns the configuration from then on.
+   * Returns the resulting configuration.
    */
   applyConfChange(index: LogIndex, change: ConfChange | undefined): ConfState {
     return activate(this.#core, index, change);
@@ -453,13 +455,16 @@ export class Raft {
     handleUnreachable(this.#core, peer);
   }
 
-  /** A part of a snapshot has arrived, so the leader is alive (N13). */
+  /** A chunk of a snapshot has arrived, so the leader is alive (N13). */
   leaderContact(from: MemberId): void {
     const core = this.#core;
     if (core.role === "follower" && core.leader === from) core.electionElapsed = 0;
   }
 
-  /** Drops the log up to and including `index`. The saved state must include these entries (K1, K2). */
+  /**
+   * Log compaction: discards the log up to and including `index`. The flushed state must include these entries (thesis
+   * 5.1; K1, K2).
+   */
   release(index: LogIndex): void {
     const core = this.#core;
     if (core.install !== undefined || index <= core.log.base.index) return;
@@ -472,7 +477,7 @@ export class Raft {
     return this.#core.conf;
   }
 
-  /** The snapshot whose installation is not on disk yet. */
+  /** The snapshot whose installation is not persisted yet. */
   get installing(): SnapshotMeta | undefined {
     return this.#core.install;
   }
@@ -482,7 +487,7 @@ export class Raft {
     return this.#core.log.termAt(index);
   }
 
-  /** Undefined if the entry is released, or not known to be committed. */
+  /** Undefined if the entry is compacted, or not known to be committed. */
   committedAt(index: LogIndex): Entry | undefined {
     const { commit, log } = this.#core;
     return index <= commit ? log.entryAt(index) : undefined;

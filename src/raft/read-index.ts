@@ -1,12 +1,13 @@
 /**
- * Linearizable reads without a log entry (raft-notes section 9). The leader notes its commit index, and then makes sure
- * that it still leads: in a round of heartbeats, a quorum must answer. An example with three members:
+ * ReadIndex: linearizable reads without a log entry (thesis 6.4; raft-notes section 9). The leader records its commit
+ * index, and then confirms that it is still the leader: a quorum must acknowledge a round of heartbeats. An example
+ * with three members:
  *
- *     commit 7   read A comes, its index is 7    round 1: heartbeat to n2
- *     commit 8   read B comes, its index is 8    B waits, because round 1 began before it
- *                n2 answers round 1              A is served, once entry 7 is applied. Round 2 begins for B
+ *     commit 7   read A arrives, its index is 7    round 1: heartbeat to n2
+ *     commit 8   read B arrives, its index is 8    B waits, because round 1 began before it
+ *                n2 acknowledges round 1           A is served, once entry 7 is applied. Round 2 begins for B
  *
- * Could B share round 1? No: n2 may have answered before B came, and voted for another leader since. This leader may
+ * B cannot share round 1: n2 may have responded before B arrived, and voted for another leader since. That leader may
  * have committed a write that B must see.
  */
 import { fail } from "../base/assert.ts";
@@ -23,13 +24,15 @@ export interface PendingRead {
 const NONE: readonly PendingRead[] = [];
 
 export class ReadRounds {
-  /** Reads that wait until this leader has committed an entry of its own term (R1). */
+  /** Reads that wait until this leader has committed an entry of its own term (thesis 6.4; R1). */
   parked: PendingRead[] = [];
   /** Reads for the next round (R5). */
   waiting: PendingRead[] = [];
-  /** The reads of the round under way. */
+  /** The reads of the round in flight. */
   round: readonly PendingRead[] = [];
-  /** The number of the newest round. It is never reset, so that an old answer cannot confirm a new read (R3, V11). */
+  /**
+   * The number of the newest round. It is never reset, so that a stale response cannot confirm a new read (R3, V11).
+   */
   newest: number = 0;
 
   get count(): number {
@@ -51,8 +54,8 @@ export class ReadRounds {
   }
 
   /**
-   * Returns the reads of the round once a quorum has answered it. `reached` is the newest round that a quorum has
-   * answered.
+   * Returns the reads of the round once a quorum has acknowledged it. `reached` is the newest round that a quorum has
+   * acknowledged.
    */
   confirm(reached: number): readonly PendingRead[] {
     if (this.round.length === 0 || reached < this.newest) return NONE;
@@ -69,7 +72,7 @@ export class ReadRounds {
     return all;
   }
 
-  /** The leadership is over, so no read can be confirmed (R7). */
+  /** The leader has stepped down, so no read can be confirmed (R7). */
   takeAll(): readonly PendingRead[] {
     const all = this.takeAccepted().concat(this.parked);
     this.parked = [];

@@ -1,4 +1,4 @@
-/** Accepts, forwards and answers linearizable reads (raft-notes section 9). */
+/** ReadIndex requests: accepts, forwards and responds to linearizable reads (thesis 6.4; raft-notes section 9). */
 import type { MemberId } from "../base/ids.ts";
 import { isJoint } from "./membership.ts";
 import type { DropReason, ReadResponse } from "./message.ts";
@@ -18,14 +18,15 @@ function answer(core: CoreState, reads: readonly PendingRead[]): void {
   }
 }
 
-/** A new leader does not know what is committed until it has committed an entry of its own term (R1). */
+/** A new leader does not know what is committed until it has committed an entry of its own term (thesis 6.4; R1). */
 function ownTermCommitted(core: CoreState): boolean {
   return core.commitTerm === core.term;
 }
 
 /**
- * All four conditions are needed (R6). The first three keep an old leader from answering alone (B03). The last one
- * holds back a new leader, whose commit index may be behind (B02).
+ * Whether the leader can confirm reads without a heartbeat round. All four conditions are needed (R6). The first three
+ * keep a deposed leader from responding alone (B03). The last one holds back a new leader, whose commit index may be
+ * behind (B02).
  */
 function answersAlone(core: CoreState): boolean {
   const { conf } = core;
@@ -53,7 +54,10 @@ export function acceptRead(core: CoreState, ref: number, from: MemberId | undefi
   (ownTermCommitted(core) ? reads.waiting : reads.parked).push(read);
 }
 
-/** Asks the leader. If too many reads wait for its answers, drops the oldest, whose answer was probably lost (R8). */
+/**
+ * Forwards a read to the leader. If too many forwarded reads are pending, drops the oldest, whose response was probably
+ * lost (R8).
+ */
 function forward(core: CoreState, ref: number, leader: MemberId): void {
   if (core.forwardedReads.size >= core.config.pendingReadsMax) {
     const [oldest] = core.forwardedReads;
@@ -71,7 +75,7 @@ export function handleReadResponse(core: CoreState, message: ReadResponse): void
   else core.readsDone.push({ ref, index });
 }
 
-/** Starts a round for the reads that wait (R5). Returns whether the leader must send heartbeats for it. */
+/** Starts a round for the waiting reads (R5). Returns whether the leader must send heartbeats for it. */
 export function beginReadRound(core: CoreState): boolean {
   const { reads } = core;
   if (answersAlone(core)) {
@@ -86,7 +90,7 @@ export function beginReadRound(core: CoreState): boolean {
   return true;
 }
 
-/** Answers the reads that a quorum has confirmed (R2). */
+/** Responds to the reads that a quorum has confirmed (R2). */
 export function confirmReads(core: CoreState): void {
   if (core.reads.round.length > 0) answer(core, core.reads.confirm(quorumReached(core.peers, (peer) => peer.readAck)));
 }

@@ -1,4 +1,4 @@
-/** Configuration changes (raft-notes section 8). */
+/** Configuration changes (thesis 4.1 and 4.3; raft-notes section 8). */
 import { fail } from "../base/assert.ts";
 import { EMPTY } from "../base/bytes.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";
@@ -14,10 +14,10 @@ import type { CoreState } from "./state.ts";
 
 const LEAVE: ConfChange = { steps: [], transition: "auto", context: EMPTY };
 
-/** Builds the list of members of a new leader, or updates it after a change of the configuration (M7). */
+/** Builds the `Progress` list of a new leader, or updates it after a configuration change (M7). */
 export function rebuildPeers(core: CoreState): void {
   const before = core.peers;
-  // A new leader assumes that each follower has the whole log, until the follower answers (E12).
+  // A new leader assumes that each follower has the whole log, until the follower responds (E12).
   const elected = before.length === 0;
   const next = elected ? core.log.lastIndex + 1 : Math.max(core.log.lastIndex, 1);
   const peers: Progress[] = [];
@@ -43,7 +43,7 @@ export function rebuildPeers(core: CoreState): void {
   core.peers = peers;
 }
 
-/** Only one configuration change may be unapplied at a time (M4). */
+/** Only one configuration change may be pending at a time (thesis 4.1; M4). */
 export function proposeConfChange(core: CoreState, change: ConfChange): EntryId | DropReason {
   const busy = core.applied < core.pendingConfIndex || core.commitTerm !== core.term;
   if (busy || (isJoint(core.conf) && change.steps.length > 0)) return "confChangePending";
@@ -53,10 +53,10 @@ export function proposeConfChange(core: CoreState, change: ConfChange): EntryId 
   return id;
 }
 
-/** A new leader also ends a joint configuration that its predecessor began (M5). */
+/** A new leader also leaves a joint configuration that its predecessor entered (M5). */
 export function maybeLeaveJoint(core: CoreState): void {
   if (core.role !== "leader" || core.removedAt > 0) return;
-  // During a transfer the log must not grow, or the target would fall behind again (X6).
+  // During a leadership transfer the log must not grow, or the transferee would fall behind again (X6).
   if (core.leadTransferee !== undefined) return;
   if (core.applied < core.pendingConfIndex || core.commitTerm !== core.term) return;
   core.pendingConfIndex = core.appendOwn("confChange", encodeConfChange(LEAVE)).index;
@@ -73,7 +73,7 @@ export function activate(core: CoreState, index: LogIndex, change: ConfChange | 
   core.confApplied = index;
   const result = change === undefined ? undefined : changeConf(core.conf, change);
   if (result?.ok) {
-    // If only one voter is left, no other member can tell this voter later that this change is committed. So save the
+    // If only one voter is left, no other member can notify it later that this change is committed. So persist the
     // commit index now (M14).
     core.confUnwritten = true;
     switchConf(core, result.conf);
@@ -92,8 +92,8 @@ export function switchConf(core: CoreState, conf: ConfState): void {
   maybeCommit(core);
   confirmReads(core);
   if (isVoter(conf, core.id) || core.removedAt > 0) return;
-  // First tell the others that the removal is committed. In a cluster of two, the other member could not find out alone
-  // (M14).
+  // First notify the others that the removal is committed. In a cluster of two, the other member could not find out
+  // alone (M14).
   core.removedAt = core.confApplied;
   broadcastHeartbeat(core);
 }

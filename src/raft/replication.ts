@@ -1,4 +1,4 @@
-/** Appends, commits, heartbeats and snapshots (raft-notes sections 4 and 7). */
+/** Log replication: appends, commits, heartbeats and snapshots (thesis 3.5; raft-notes sections 4 and 7). */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";
 import { logIndex, term } from "../base/ids.ts";
@@ -18,7 +18,7 @@ const NO_TERM = term(0);
 
 // -- the follower's half ---------------------------------------------------------------------------------------------
 
-/** One acknowledgement for each write to disk is enough, so a newer one replaces an older one that still waits (Q3). */
+/** One acknowledgement per disk write is enough, so a newer one replaces an older one that is still queued (Q3). */
 function acknowledge(core: CoreState, to: MemberId, session: number, index: LogIndex): void {
   const waiting = core.messagesAfter;
   const last = waiting.at(-1);
@@ -55,7 +55,7 @@ export function answerStaleLeader(core: CoreState, to: MemberId): void {
 export function handleAppend(core: CoreState, from: MemberId, message: Append): void {
   const { prevIndex, prevTerm, entries, session } = message;
   const { log } = core;
-  // All entries up to the commit index match, even those that this log has released (A2, B22).
+  // All entries up to the commit index match, even those that this log has compacted (A2, B22).
   if (prevIndex < core.commit) {
     requireCommitted(core, message);
     acknowledge(core, from, session, core.commit);
@@ -63,7 +63,7 @@ export function handleAppend(core: CoreState, from: MemberId, message: Append): 
   }
   if (log.termAt(prevIndex) !== prevTerm) {
     if (prevIndex === core.commit) requireCommitted(core, message);
-    // Tell the leader the last index where the logs may agree (A7).
+    // Give the leader a hint: the last index where the logs may agree (A7).
     const hint = log.floor(prevIndex, prevTerm);
     core.sendAfter(from, {
       kind: "appendResponse",
@@ -76,22 +76,24 @@ export function handleAppend(core: CoreState, from: MemberId, message: Append): 
     });
     return;
   }
-  // A late message may end before the log does. So cut the log only where an entry differs (A3, A4).
+  // A delayed message may end before the log does. So truncate the log only where an entry conflicts (thesis 3.5; A3,
+  // A4).
   const known = log.matching(entries);
   if (known < entries.length) {
     const first = entries[known]!.index;
     if (first <= log.lastIndex) core.truncateFrom(first);
     for (let i = known; i < entries.length; i++) log.append(entries[i]!);
   }
-  // Later entries in this log may come from an old leader: neither acknowledge nor commit them (A5, A6, B20).
+  // Later entries in this log may come from a deposed leader: neither acknowledge nor commit them (A5, A6, B20).
   const proven = (prevIndex + entries.length) as LogIndex;
   core.commitTo(Math.min(message.commit, proven), "A6");
   acknowledge(core, from, session, proven);
 }
 
 /**
- * Every leader has all committed entries. If this one has another entry in the place of a committed one, a majority has
- * lost data. If two logs have the same entry, they also match before it, so it is enough to compare the last one (A3).
+ * Leader completeness: every leader has all committed entries. If this one has another entry at the index of a
+ * committed one, a quorum has lost data. If two logs have the same entry, they also match before it (log matching), so
+ * it is enough to compare the last one (A3).
  */
 function requireCommitted({ log, commit }: CoreState, { prevIndex, prevTerm, entries }: Append): void {
   const last = entries[Math.min(entries.length, commit - prevIndex) - 1];
@@ -103,7 +105,7 @@ function requireCommitted({ log, commit }: CoreState, { prevIndex, prevTerm, ent
   }
 }
 
-/** The answer does not wait for the disk: a slow disk must not look like a dead member (Q8). */
+/** The response does not wait for the disk: a slow disk must not look like a dead member (Q8). */
 export function handleHeartbeat(core: CoreState, from: MemberId, message: Heartbeat): void {
   core.commitTo(message.commit, "A14");
   core.send(from, { kind: "heartbeatResponse", term: core.term, readRound: message.readRound });
@@ -140,8 +142,9 @@ export function handleInstall(core: CoreState, from: MemberId, message: InstallS
 // -- the leader's half -----------------------------------------------------------------------------------------------
 
 /**
- * Commits the entries that a quorum has on disk, if the newest of them is of the leader's own term (A13, Raft paper
- * section 5.4.2). The example shows why. n1 leads term 4, and n5 has led term 3. These are the terms of the entries:
+ * Commits the entries that a quorum has persisted, if the newest of them is of the leader's own term (Raft paper 5.4.2;
+ * thesis 3.6.2; A13). The example shows why. n1 leads term 4, and n5 has led term 3. These are the terms of the
+ * entries:
  *
  *     entry  1  2  3
  *     n1     1  2  4
@@ -150,9 +153,9 @@ export function handleInstall(core: CoreState, from: MemberId, message: InstallS
  *     n4     1
  *     n5     1  3
  *
- * If n1 dies now, n2, n3 and n4 vote for n5, because its last term is higher than theirs. Then n5 replaces entry 2. So
- * entry 2 is not committed yet. Once n2 and n3 have entry 3 too, they no longer vote for n5, and entries 2 and 3 are
- * committed together.
+ * If n1 crashes now, n2, n3 and n4 vote for n5, because its last term is higher than theirs. Then n5 overwrites entry
+ * 2. So entry 2 is not committed yet. Once n2 and n3 have entry 3 too, they no longer vote for n5, and entries 2 and 3
+ * are committed together.
  */
 export function maybeCommit(core: CoreState): void {
   if (core.role !== "leader") return;
@@ -163,7 +166,7 @@ export function maybeCommit(core: CoreState): void {
   if (core.reads.parked.length > 0) core.reads.release(core.commit);
 }
 
-/** The leader counts its own copy only once it is on disk (A15). */
+/** The leader counts its own copy only once it is persisted (thesis 10.2.1; A15). */
 export function ownProgress(core: CoreState): void {
   if (core.role !== "leader") return;
   const self = core.peer(core.id);
@@ -179,7 +182,7 @@ export function handleAppendResponse(core: CoreState, from: MemberId, message: A
   const peer = core.peer(from);
   if (peer === undefined) return;
   peer.recentActive = true;
-  // The answer is from before the member was removed and added again (A12, B24).
+  // The response is from before the member was removed and added again (A12, B24).
   if (message.session < peer.session || message.session > core.lastSession) return;
   if (message.rejected) {
     handleRejection(core, peer, message);
@@ -188,7 +191,7 @@ export function handleAppendResponse(core: CoreState, from: MemberId, message: A
   const { index } = message;
   // The leader never sent this entry.
   if (index > core.log.lastIndex) return;
-  // Ignore old answers. An equal index still ends a probe: it shows that the logs match (B40).
+  // Ignore stale responses. An equal index still completes a probe: it shows that the logs match (B40).
   if (index < peer.match || (index === peer.match && peer.state !== "probe")) return;
   peer.match = index;
   peer.next = Math.max(peer.next, index + 1);
@@ -205,7 +208,7 @@ export function handleAppendResponse(core: CoreState, from: MemberId, message: A
   if (core.removedAt > 0 && peer.removalRound === 0 && peer.match >= core.removedAt) broadcastHeartbeat(core);
 }
 
-/** The logs differ: continue from the last index where both may agree (A8 to A10). */
+/** The logs conflict: continue from the last index where both may agree (A8 to A10). */
 function handleRejection(core: CoreState, peer: Progress, message: AppendResponse): void {
   const { index: rejected, hintIndex, hintTerm } = message;
   if (peer.state === "snapshot") return;
@@ -215,8 +218,8 @@ function handleRejection(core: CoreState, peer: Progress, message: AppendRespons
   } else {
     if (rejected !== peer.next - 1) return;
     const floor = hintTerm === 0 ? hintIndex : core.log.floor(hintIndex, hintTerm);
-    // If the follower refuses an entry that it has acknowledged, its answer is late, or its disk has lost the entry.
-    // Then wait for its next heartbeat answer, because the next append could be refused at once too (G6).
+    // If the follower rejects an entry that it has acknowledged, its response is stale, or its disk has lost the entry.
+    // Then wait for its next heartbeat response, because the next append could be rejected at once too (G6).
     const suspect = rejected <= peer.match;
     peer.becomeProbe(Math.max(peer.match + 1, Math.min(rejected, floor + 1)), suspect);
   }
@@ -229,12 +232,12 @@ export function handleHeartbeatResponse(core: CoreState, from: MemberId, message
   if (peer === undefined) return;
   peer.recentActive = true;
   peer.paused = false;
-  // Earlier appends may be lost, so send one even if the window is full (F2, F3).
+  // Earlier appends may be lost, so send one even if the in-flight window is full (F2, F3).
   if (peer.match < core.log.lastIndex || peer.state === "probe") {
     peer.force = true;
     core.sendDue = true;
   }
-  // An answer to a round also confirms all earlier ones (R2).
+  // A response to a read round also confirms all earlier rounds (R2).
   if (message.readRound > peer.readAck && message.readRound <= core.reads.newest) {
     peer.readAck = message.readRound;
     core.readAnswers += 1;
@@ -259,10 +262,11 @@ function sendHeartbeat(core: CoreState, peer: Progress): void {
 }
 
 /**
- * Sends heartbeats to just enough members for a quorum. Prefers members that answered the latest rounds, have the
- * longest logs, and answer soonest. If one of them fails, the next tick asks all (docs/internals/decisions/0014).
+ * Sends the heartbeats of a read round to just enough members for a quorum. Prefers members that acknowledged the
+ * latest rounds, have the longest logs, and respond soonest. If one of them fails, the next tick broadcasts to all
+ * (docs/internals/decisions/0014).
  *
- * A member that forwarded a read is asked too, because it needs the commit index to serve the read.
+ * A member that forwarded a read gets a heartbeat too, because it needs the commit index to serve the read.
  */
 export function askForReads(core: CoreState): void {
   const { conf, peers } = core;
@@ -279,8 +283,8 @@ export function askForReads(core: CoreState): void {
 }
 
 /**
- * A removed leader leads until a quorum knows of the removal. Then it lets a member with the whole log take over, so
- * that nobody waits for an election timeout (M8).
+ * A removed leader leads until a quorum knows of the removal. Then it transfers the leadership to a member with the
+ * whole log, so that the cluster does not wait for an election timeout (thesis 4.2.2; M8).
  */
 function maybeLeave(core: CoreState): void {
   if (core.removedAt === 0) return;
@@ -295,8 +299,8 @@ function maybeLeave(core: CoreState): void {
 }
 
 /**
- * A message could not be sent. Pause until the member answers, because the next message would probably fail at once too
- * (F4).
+ * A message could not be sent. Pause until the member responds, because the next message would probably fail at once
+ * too (F4).
  */
 export function handleUnreachable(core: CoreState, id: MemberId): void {
   const peer = core.role === "leader" ? core.peer(id) : undefined;
@@ -306,7 +310,7 @@ export function handleUnreachable(core: CoreState, id: MemberId): void {
 }
 
 /**
- * The host calls this once for each snapshot stream (N3). The leader sends no entries before the member answers,
+ * The host calls this once for each snapshot stream (N3). The leader sends no entries before the member responds,
  * because the member may still be installing the snapshot.
  */
 export function handleSnapshotSent(core: CoreState, to: MemberId, session: number, ok: boolean): void {
@@ -317,7 +321,7 @@ export function handleSnapshotSent(core: CoreState, to: MemberId, session: numbe
   peer.becomeProbe(ok ? Math.max(peer.match, core.log.base.index) + 1 : peer.match + 1, true);
 }
 
-/** Sends all proposals since the last `takeReady` together (F6). */
+/** Batching: sends all proposals since the last `takeReady` together (thesis 10.2.2; F6). */
 export function sendAppends(core: CoreState, holdUpdates: boolean): void {
   core.sendDue = false;
   for (const peer of core.peers) if (peer.id !== core.id) sendTo(core, peer, holdUpdates);
@@ -339,7 +343,8 @@ function sendTo(core: CoreState, peer: Progress, holdUpdates: boolean): void {
         if (!sendOne(core, peer, false)) return;
         sent = true;
       }
-      // Also send a new commit index. If the window is full, the follower's next answer triggers this (A16).
+      // Also send a new commit index. If the in-flight window is full, the follower's next response triggers this
+      // (A16).
       const tell = !peer.inflights.full && peer.sentCommit < Math.min(core.commit, peer.next - 1);
       const waits = tell && holdUpdates && peer.sentCommit >= peer.proposed;
       if (!sent && (peer.force || (tell && !waits))) sendOne(core, peer, true);
@@ -349,7 +354,7 @@ function sendTo(core: CoreState, peer: Progress, holdUpdates: boolean): void {
   }
 }
 
-/** Returns false if the log no longer has the entries, so that the member needs a snapshot (K4, B39). */
+/** Returns false if the entries are compacted, so that the member needs a snapshot (K4, B39). */
 function sendOne(core: CoreState, peer: Progress, empty: boolean): boolean {
   const { log, commit, config } = core;
   const prevIndex = (peer.next - 1) as LogIndex;
@@ -385,7 +390,7 @@ function sendOne(core: CoreState, peer: Progress, empty: boolean): boolean {
 
 const NO_ENTRIES: readonly Entry[] = [];
 
-/** Only a member that has answered recently gets a snapshot (F7). */
+/** Only a member that has responded recently gets a snapshot (F7). */
 function needSnapshot(core: CoreState, peer: Progress): void {
   peer.force = false;
   if (!peer.recentActive) {

@@ -1,4 +1,4 @@
-/** The state of the Raft core, and the work for its host. The rules are in the other files. */
+/** The state of the Raft core, and the work that it has queued for its host. The rules are in the other files. */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 import { logIndex, term } from "../base/ids.ts";
@@ -26,11 +26,11 @@ export class CoreState {
   leader: MemberId | undefined;
   conf: ConfState;
 
-  /** `handedOut` is the last entry that the state machine got. base <= applied <= handedOut <= commit <= last (V2). */
+  /** `handedOut` is the last entry given to the state machine. base <= applied <= handedOut <= commit <= last (V2). */
   commit: LogIndex;
   applied: LogIndex;
   handedOut: LogIndex;
-  /** Bytes of entries that the state machine got and has not applied yet (Q4). */
+  /** Bytes of entries given to the state machine and not applied yet (Q4). */
   applyBytes: number = 0;
   /** The index of a configuration change. The state machine must apply it before it gets later entries (Q5). */
   applyGate: number = 0;
@@ -40,12 +40,12 @@ export class CoreState {
   electionElapsed: number = 0;
   electionTimeout: number;
   heartbeatElapsed: number = 0;
-  /** Each member's first answer in this election (E7). */
+  /** Each member's first response in this election (E7). */
   readonly tally: Map<MemberId, boolean> = new Map();
 
-  /** Sorted by id, this member included. Empty unless it leads. */
+  /** Sorted by id, this member included. Empty unless it is the leader. */
   peers: Progress[] = [];
-  /** The last number given to an added member or to a snapshot stream. */
+  /** The last session number given to an added member or to a snapshot stream. */
   lastSession: number = 0;
   readAnswers: number = 0;
   /** The newest read round that was sent to all members. */
@@ -66,16 +66,16 @@ export class CoreState {
    */
   copied: readonly Entry[] | undefined;
 
-  /** The snapshot whose installation is not on disk yet (W6). */
+  /** The snapshot whose installation is not persisted yet (W6). */
   install: SnapshotMeta | undefined;
   installUnwritten: boolean = false;
-  /** A configuration change was applied, and the disk may not know that it is committed (M14). */
+  /** A configuration change was applied, and the persisted commit index may not cover it yet (M14). */
   confUnwritten: boolean = false;
-  /** Reads that the leader has not answered yet, oldest first. */
+  /** Forwarded reads that wait for the leader's response, oldest first. */
   readonly forwardedReads: Set<number> = new Set();
 
   messages: Outgoing[] = [];
-  /** Messages that leave after the next write to disk. */
+  /** Messages that are sent after the next disk write. */
   messagesAfter: Outgoing[] = [];
   readsDone: { readonly ref: number; readonly index: LogIndex }[] = [];
   readsDropped: { readonly ref: number; readonly reason: DropReason }[] = [];
@@ -93,7 +93,7 @@ export class CoreState {
     this.log = new RaftLog(base, entries);
     this.writes = new Writes(hardState, this.log.lastIndex);
     // If the last entry has a newer term than the hard state, this member has not voted in that term: a vote would be
-    // on disk (W9).
+    // persisted (W9).
     const ahead = this.log.lastTerm > hardState.term;
     this.term = ahead ? this.log.lastTerm : hardState.term;
     this.votedFor = ahead ? undefined : hardState.votedFor;
@@ -112,23 +112,26 @@ export class CoreState {
     this.soft = { role: this.role, term: this.term, leader: this.leader };
   }
 
-  /** Sends a message that promises nothing, so it need not wait for the disk (S4). */
+  /** Sends a message that vouches for no persisted state, so it need not wait for the disk (S4). */
   send(to: MemberId, message: Message): void {
     this.messages.push({ to, message });
   }
 
-  /** Sends a promise after the next write to disk. Refusals go this way too, so that they do not overtake a promise. */
+  /**
+   * Sends a message after the next disk write, such as a vote or an acknowledgement. Rejections go this way too, so
+   * that they do not overtake those.
+   */
   sendAfter(to: MemberId, message: Message): void {
     this.messagesAfter.push({ to, message });
   }
 
-  /** Everything that must be on disk is there, or in the write under way. */
+  /** Everything that must be persisted is on disk, or in a write in flight. */
   get clean(): boolean {
     const unwritten = this.log.hasUnwritten || this.installUnwritten || this.confUnwritten;
     return this.writes.term === this.term && this.writes.votedFor === this.votedFor && !unwritten;
   }
 
-  /** Undefined unless this member leads. */
+  /** Undefined unless this member is the leader. */
   peer(id: MemberId): Progress | undefined {
     for (const peer of this.peers) if (peer.id === id) return peer;
     return undefined;
@@ -155,7 +158,7 @@ export class CoreState {
     return entry;
   }
 
-  /** Cuts the log. Afterwards, writes under way no longer count the cut entries as on disk (W5). */
+  /** Truncates the log. Afterwards, writes in flight no longer count the truncated entries as durable (W5). */
   truncateFrom(index: number): void {
     if (index <= this.commit) fail("V3", `cut at ${index}, committed ${this.commit}`);
     if (this.role === "leader") fail("V5", "a leader rewrites its own log");
@@ -164,7 +167,7 @@ export class CoreState {
     this.withdrawAcks(index);
   }
 
-  /** Takes back acknowledgements of entries that will never reach the disk (V10). */
+  /** Withdraws queued acknowledgements of entries that will never reach the disk (V10). */
   withdrawAcks(from: number): void {
     if (this.messagesAfter.length === 0) return;
     this.messagesAfter = this.messagesAfter.filter(
@@ -172,7 +175,7 @@ export class CoreState {
     );
   }
 
-  /** The next write ends at entry `last`, so no acknowledgement may promise a later entry (V10). */
+  /** The next write ends at entry `last`, so no acknowledgement may cover a later entry (V10). */
   checkPromises(last: number): void {
     for (const { message } of this.messagesAfter) {
       if (message.kind !== "appendResponse" || message.rejected || message.index <= last) continue;
@@ -189,7 +192,7 @@ export class CoreState {
     return true;
   }
 
-  /** Drops the reads that were forwarded to the old leader, because it will not answer them. */
+  /** Drops the reads that were forwarded to the old leader, because it will not respond to them. */
   setLeader(leader: MemberId | undefined): void {
     if (this.leader === leader) return;
     this.leader = leader;

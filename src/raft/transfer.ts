@@ -1,8 +1,8 @@
-/** Leadership transfer, on the leader (X1 to X6). */
+/** Leadership transfer, on the leader (thesis 3.10; X1 to X6). */
 import type { MemberId } from "../base/ids.ts";
 import type { CoreState } from "./state.ts";
 
-/** A second call for the same target does not extend the time limit of the transfer (X1). */
+/** A second call for the same target does not extend the timeout of the transfer (X1). */
 export function transferLeader(core: CoreState, target: MemberId): boolean {
   if (core.role !== "leader") return false;
   if (target === core.id) {
@@ -21,8 +21,8 @@ export function transferLeader(core: CoreState, target: MemberId): boolean {
 }
 
 /**
- * If the target has the whole log, tells it to campaign at once. Otherwise does nothing, and the leader tries again
- * after each acknowledgement. A second message does no harm (X2).
+ * If the target has the whole log, sends it `timeoutNow`, so that it campaigns at once. Otherwise does nothing, and the
+ * leader retries after each acknowledgement. A duplicate message does no harm (X2).
  */
 export function sendTimeoutNow(core: CoreState, target: MemberId): void {
   const peer = core.peer(target);

@@ -9,7 +9,7 @@ export interface Voter {
   readonly term: Term;
   readonly votedFor: MemberId | undefined;
   readonly leader: MemberId | undefined;
-  /** The voter has heard from its leader less than an election timeout ago (E11). */
+  /** Leader stickiness: the voter has heard from its leader less than an election timeout ago (thesis 4.2.3; E11). */
   readonly sticky: boolean;
   readonly last: EntryId;
 }
@@ -27,7 +27,10 @@ const VOTED: VoteDecision = { kind: "reject", reason: "already-voted" };
 const STICKY: VoteDecision = { kind: "reject", reason: "sticky-leader" };
 const BEHIND: VoteDecision = { kind: "reject", reason: "log-behind" };
 
-/** The rule for votes (E5) and pre-votes (P2). For a vote, the voter has adopted the candidate's term already. */
+/**
+ * The rule for votes (thesis 3.4; E5) and pre-votes (thesis 9.6; P2). For a vote, the voter has adopted the candidate's
+ * term already.
+ */
 export function decideVote(voter: Voter, request: Candidacy): VoteDecision {
   if (request.term < voter.term) return STALE;
   if (request.preVote && voter.sticky) return STICKY;
@@ -38,7 +41,7 @@ export function decideVote(voter: Voter, request: Candidacy): VoteDecision {
   } else if (!request.preVote) {
     return STALE;
   }
-  // The candidate's log must be at least as complete as the voter's, even if the candidate asks again (Raft paper
-  // section 5.4.1, B12).
+  // The election restriction: the candidate's log must be at least as up to date as the voter's, even if the candidate
+  // retries (Raft paper 5.4.1; thesis 3.6.1; B12).
   return compareEntryIds(request.last, voter.last) < 0 ? BEHIND : GRANT;
 }

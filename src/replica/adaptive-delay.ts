@@ -1,6 +1,7 @@
 /**
- * Decides whether a short wait for more work is worth it. After a wait in vain, the next 3 waits are skipped. If the
- * wait after these is in vain too, 15 waits are skipped, then 63, and at most 255. Each useful wait halves that number.
+ * An adaptive delay, with exponential backoff: decides whether a short delay for more work is worth it. After a useless
+ * delay, the next 3 delays are skipped. If the delay after these is useless too, 15 are skipped, then 63, and at most
+ * 255. Each useful delay halves that number.
  */
 export class TriedWait {
   #skipped = 0;

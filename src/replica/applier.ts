@@ -1,7 +1,7 @@
 /**
- * Gives committed entries to the machine, in slices. One entry may take seconds (a delete of a million keys), and
- * heartbeats must go on meanwhile. A slice has a fixed number of steps and no time limit, so that a simulation can
- * repeat it exactly.
+ * The apply loop: gives committed entries to the state machine, with time slicing. One entry may take seconds (a delete
+ * of a million keys), and heartbeats must go on meanwhile. A slice has a fixed number of steps and no time limit, so
+ * that a simulation is deterministic.
  */
 import { LONG_VALUE } from "../base/bytes.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
@@ -14,16 +14,19 @@ import { requestsIn } from "../state-machine/entry-codec.ts";
 import type { Applied, Machine } from "../state-machine/state-machine.ts";
 
 export interface ApplierTurns {
-  /** The most steps of the machine in one turn. */
+  /** The maximum number of state machine steps in one iteration. */
   readonly steps: number;
-  /** Milliseconds between two turns. Default: the next turn begins once the event loop has done its other work. */
+  /**
+   * Milliseconds between two iterations. Default: the next iteration begins once the event loop has done its other
+   * work.
+   */
   readonly pauseMs?: () => number;
 }
 
-/** A turn takes a few milliseconds (bench/micro/hot-paths.ts). */
+/** An iteration takes a few milliseconds (bench/micro/hot-paths.ts). */
 const TURNS: ApplierTurns = { steps: 2_048 };
 
-/** A request that needs more steps continues in the next turn. */
+/** A request that needs more steps continues in the next iteration. */
 const REQUEST_STEPS = 512;
 
 export interface ApplierHost {
@@ -31,11 +34,14 @@ export interface ApplierHost {
   decoded(index: LogIndex, term: Term): readonly Envelope[] | undefined;
   /** Returns true if a caller on this member waits for the result. */
   wanted(envelope: Envelope): boolean;
-  /** Too many changes wait for a flush, so the applier begins no new entry until `Applier.proceed` is called. */
+  /**
+   * Backpressure: too many changes wait for a flush, so the applier starts no new entry until `Applier.proceed` is
+   * called.
+   */
   isFull(): boolean;
-  /** A request was applied. `change` is the configuration change to activate, if any. */
+  /** A request was applied. `change` is the configuration change to apply, if any. */
   onApplied(applied: Applied, entry: Entry, change: ConfChange | undefined): void;
-  /** Called at the end of a turn in which an entry was completed. `index` is the last such entry. */
+  /** Called at the end of an iteration in which an entry was completed. `index` is the last such entry. */
   onTurn(index: LogIndex): void;
   onFailure(error: unknown): void;
 }
@@ -47,9 +53,9 @@ export class Applier {
   readonly #turns: ApplierTurns;
   #queue: Entry[] = [];
   #head = 0;
-  /** The number of committed requests in entries that the machine has not begun. */
+  /** The number of committed requests in entries that the state machine has not started. */
   backlog: number = 0;
-  /** For each `push` whose entries are not all applied: its last entry, and its time. The oldest first. */
+  /** For each `push` whose entries are not all applied: its last entry, and its time. Oldest first. */
   #waits: { readonly index: LogIndex; readonly since: number }[] = [];
   #current: Entry | undefined;
   #currentChange: ConfChange | undefined;
@@ -76,7 +82,7 @@ export class Applier {
     this.#waits.push({ index: entries.at(-1)!.index, since: this.#clock.now() });
   }
 
-  /** For how many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
+  /** How many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
   get lagMs(): number {
     const [oldest] = this.#waits;
     return oldest === undefined ? 0 : this.#clock.now() - oldest.since;
@@ -88,8 +94,8 @@ export class Applier {
   }
 
   /**
-   * Calls back between two entries, and applies no other entry in the same turn of the event loop. So if the callback
-   * resolves a promise, the code that awaits it still runs between these two entries.
+   * Calls back between two entries, and applies no other entry in the same iteration of the event loop. So if the
+   * callback resolves a promise, the code that awaits it still runs between these two entries.
    */
   atBoundary(callback: () => void): void {
     if (this.#current === undefined && !this.#inTurn) {
@@ -100,7 +106,7 @@ export class Applier {
     }
   }
 
-  /** A snapshot has replaced the state. Drops the entries that waited for the old state. */
+  /** A snapshot has replaced the state. Discards the entries that were queued for the old state. */
   replace(machine: Machine): void {
     this.machine = machine;
     this.#clear();
@@ -133,14 +139,14 @@ export class Applier {
     } finally {
       this.#inTurn = false;
     }
-    // `atBoundary` was called after the last entry of this turn.
+    // `atBoundary` was called after the last entry of this iteration.
     if (this.#current === undefined && this.#boundaryCallbacks.length > 0) {
       this.#holdThisTurn();
       this.#atBoundaryNow();
     }
   }
 
-  /** Applies nothing more in this turn, and schedules the next one. */
+  /** Applies nothing more in this iteration, and schedules the next one. */
   #holdThisTurn(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
@@ -203,8 +209,8 @@ export class Applier {
       return;
     }
     this.#currentChange = undefined;
-    // Decode long requests from the entry's own bytes. Then the state can refer to their values in the log, and need
-    // not store them again.
+    // Decode large requests from the entry's own bytes. Then the state can point to their values in the WAL (the value
+    // log), and need not store them again.
     const isLong = entry.data.length >= LONG_VALUE * requestsIn(entry);
     const envelopes = isLong ? undefined : this.#host.decoded(index, term);
     this.machine.begin({ index, term, data: entry.data, envelopes, wanted });

@@ -1,4 +1,4 @@
-/** Asks the other members what `FirstStart` wants to know. */
+/** The bootstrap check of a member without data: does the network I/O for `FirstStart`, which makes the decisions. */
 import { deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, NO_CLUSTER } from "../base/ids.ts";
@@ -13,18 +13,18 @@ import { FirstStart, type FirstStartStep } from "./first-start.ts";
 import { decodeHello, encodeHello, mayTell } from "./hello.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 
-/** How long `tellMembers` waits until its list of members is confirmed by a linearizable read. */
+/** How long `tellMembers` waits for a linearizable read that confirms its member list. */
 const CONFIRM_MS = 2_000;
-/** How often this member logs which members have not answered. */
+/** How often this member logs which members have not responded. */
 const REPORT_MS = 5_000;
 const LAST_WORDS_MS = 50;
 
 /**
- * Returns the first state of a member without data. First waits until all other members have said that they never saw
- * it with data. The wait has no limit, unless `skipWaitForPeers` is set. `aborted` ends it.
+ * Returns the initial state of a member without data. First waits until all other members have confirmed that they
+ * never saw it with data. The wait has no timeout, unless `skipWaitForPeers` is set. `aborted` cancels it.
  *
  * Throws `MEMBER_DATA_LOST`, `MEMBER_REMOVED`, `BAD_CONFIG` if the member is not in the cluster's list, or the error
- * with which another member refuses it.
+ * with which another member rejects it.
  */
 export async function checkBootstrap(
   world: ReplicaWorld,
@@ -115,7 +115,7 @@ class BootstrapCheck {
         this.#settled.reject(step.error);
         break;
       default:
-        // A peer may still wait for this member's answer. So keep the connections open until that answer has left.
+        // A peer may still wait for this member's response. So keep the connections open until that response is sent.
         this.#world.clock.after(LAST_WORDS_MS, () => {
           if (step.kind === "checkAgain" || this.#start.mayBegin) this.#settled.resolve(step);
         });
@@ -151,7 +151,7 @@ async function askMembers(
   }
 }
 
-/** Answers `askMembers` with this member's list of the cluster's members. */
+/** Responds to `askMembers` with this member's member list. */
 export async function tellMembers(
   connection: Connection,
   cluster: {

@@ -1,4 +1,4 @@
-/** The identity of a member, and the first state of a member without data (design section 6). */
+/** Bootstrap: the identity of a member, and the initial state of a member without data (design section 6). */
 import { InvariantError } from "../base/assert.ts";
 import { encodeUtf8, viewOf } from "../base/bytes.ts";
 import { badConfig, type ErrorDetails, StoreError } from "../base/errors.ts";
@@ -35,7 +35,7 @@ export interface InitialState {
   readonly conf: ConfState;
   /** The log begins after this entry. For a joining member the entry has index 0, so the leader sends a snapshot. */
   readonly base: EntryId;
-  /** The first members. A joining member uses the running cluster's list until it gets a snapshot. */
+  /** The initial members. A joining member uses the running cluster's list until it gets a snapshot. */
   readonly members: readonly Member[];
   /** The peers that must confirm that they never saw this member with data. */
   readonly peersToCheck: readonly { readonly id: MemberId; readonly urls: readonly string[] }[];
@@ -44,7 +44,7 @@ export interface InitialState {
 const NO_CONF: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
 function idFrom(world: Pick<World, "hmac">, token: string, text: string): bigint {
-  // Members also use `hmac` to prove that they know the cluster secret. The prefix keeps the two uses apart. 0 is no
+  // Members also use `hmac` to prove that they know the cluster secret. The prefix separates the two uses. 0 is not a
   // valid id.
   const digest = world.hmac(encodeUtf8(`quorate-id/${token}`), encodeUtf8(text));
   return viewOf(digest).getBigUint64(0) || 1n;
@@ -55,12 +55,13 @@ export function randomId(random: Random): bigint {
 }
 
 /**
- * In a static cluster, the id of a member is computed from the token and the member's name. The `clusterId`, by which
- * the members recognise each other, is computed from the token and the ids of all members. Clients know the cluster by
- * another id, which comes from the log (docs/internals/decisions/0030).
+ * In a static cluster, the id of a member is derived from the cluster token and the member's name. The `clusterId`, by
+ * which the members recognise each other, is derived from the cluster token and the ids of all members. Clients know
+ * the cluster by another id, which comes from the log (docs/internals/decisions/0030).
  *
- * A cluster that begins with one member has a random `clusterId`. If members were added later and the first one loses
- * its data, it can ask nobody, and begins a new cluster. The other members must not take it for the old one.
+ * A cluster that bootstraps with one member has a random `clusterId`. If members were added later and the first one
+ * loses its data, it has no peer to check with, and bootstraps a new cluster. The other members must not mistake it for
+ * the old one.
  */
 export function initialStateOf(
   world: Pick<World, "hmac" | "random">,
@@ -120,13 +121,13 @@ export function initialStateOf(
 
 /**
  * The `clusterId` of a restored cluster also depends on the data. So members that were restored from different backups
- * refuse each other. Otherwise they would give different answers.
+ * reject each other. Otherwise they would give different responses.
  */
 export function restoredClusterId(world: Pick<World, "hmac">, configured: ClusterId, data: string): ClusterId {
   return clusterId(idFrom(world, formatId(configured), data));
 }
 
-/** The first state of a member that was added to a running cluster. */
+/** The initial state of a member that was added to a running cluster. */
 export function joining({ id, clusterId, members }: Omit<Extract<Bootstrap, { kind: "join" }>, "kind">): InitialState {
   return {
     memberId: id,
@@ -140,7 +141,10 @@ export function joining({ id, clusterId, members }: Omit<Extract<Bootstrap, { ki
   };
 }
 
-/** The name of a folder in the data directory. It exists if most members had other data. */
+/**
+ * The name of a marker directory in the data directory. It exists if this member's data diverged from that of most
+ * members.
+ */
 export const OTHER_DATA = "other-data";
 const KEEP =
   "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#old-copies says how to go on";
@@ -173,8 +177,8 @@ export function requireOwn(
   const { memberId: id, clusterId } = identity;
   if (bootstrap.kind === "static" && id === idFrom(world, token, name)) return;
   const owner = `member ${formatId(id)} of cluster ${formatId(clusterId)}`;
-  // The id does not follow from this token and name. The member may have been added later, so compare the recorded
-  // name.
+  // The id is not derived from this cluster token and name. The member may have been added later, so compare the
+  // recorded name.
   const was = recorded.members.find((member) => member.id === id)?.name;
   if (was !== undefined && was !== "" && was !== name) {
     throw mismatch(
@@ -183,7 +187,8 @@ export function requireOwn(
   }
   const ids = new Set([...recorded.members.map(({ id }) => id), ...recorded.removed]);
   const names = [...recorded.members, ...members].map((member) => member.name);
-  // Does the token belong to this cluster? Only the ids of founding members follow from it, so one match is enough.
+  // Check that the cluster token belongs to this cluster. Only the ids of the initial members are derived from it, so
+  // one match is enough.
   if (token === DEFAULT_TOKEN || names.some((each) => ids.has(memberId(idFrom(world, token, each))))) return;
   throw mismatch(
     `belongs to ${owner}, which does not have the cluster token "${token}": give another directory, or no token`,
@@ -196,7 +201,7 @@ function mismatch(why: string, cause?: unknown): StoreError {
 
 /**
  * Finds this member in the list of a running cluster, by its address or else by its name. Throws `MEMBER_DATA_LOST` if
- * the member has run before. If the list does not have it, throws `MEMBER_REMOVED` if `isRemoved` is set, and otherwise
+ * the member has run before. If it is not in the list, throws `MEMBER_REMOVED` if `isRemoved` is set, and otherwise
  * `BAD_CONFIG`.
  */
 export function placeFor(
@@ -248,8 +253,8 @@ function replacing(name: string, members: readonly Member[]): string {
 }
 
 /**
- * Names the two broken rules that show an old copy of a data directory. With A14, this member lacks entries that the
- * leader got confirmed. With A3 and N11, the leader lacks committed entries that this member has.
+ * Translates the invariant violations that reveal a stale copy of a data directory. With A14, this member lacks entries
+ * that it has acknowledged to the leader. With A3 and N11, the leader lacks committed entries that this member has.
  */
 function namedLoss(error: unknown): unknown {
   if (!(error instanceof InvariantError)) return error;
@@ -261,19 +266,19 @@ function namedLoss(error: unknown): unknown {
   return mismatch(`has writes that the other members have lost: ${what}. ${KEEP}`, error);
 }
 
-/** Adds the remedy to an error about lost or damaged data. */
+/** Adds recovery instructions to an error about lost or corrupt data. */
 export function withWayBack(reason: unknown, name: string, members: readonly Member[]): unknown {
   const error = namedLoss(reason);
   if (!StoreError.is(error, "WAL_CORRUPT") && !StoreError.is(error, "STATE_CORRUPT")) return error;
   const { code, outcome, details } = error;
   const problem = `${error.message}. This member must not run without data that it has acknowledged`;
   // In a cluster of one member, this is the only copy of the data. If the member was started without a member list,
-  // `members` is empty, and nobody knows whether the cluster has other members.
+  // `members` is empty, and it is unknown whether the cluster has other members.
   const alone = `${problem}: restore a snapshot into another directory, and keep this one until then`;
   if (members.length === 1) return new StoreError(code, { message: alone, outcome, details, cause: error });
   const why = members.length > 1 ? problem : `${alone}. If it has other members`;
   const command = replacing(name, members);
-  // Replace it first. Without a majority that fails, and this directory may be the last copy of the data.
+  // Replace the member first. Without a quorum that fails, and this directory may be the last copy of the data.
   const message = `${why}: run \`${command}\`. If that succeeds, delete its data directory, then start it as before`;
   return new StoreError(code, { message, outcome, details: { ...details, why, command }, cause: error });
 }

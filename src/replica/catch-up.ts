@@ -1,7 +1,7 @@
 /**
- * Sends a snapshot to a follower that needs entries which the leader has already dropped from its log. The follower
- * builds the new state beside its old one, and switches with one record in its log. snapshots.ts has the streams. This
- * file connects them with the Raft core.
+ * Catch-up by snapshot, for a follower that needs entries which the leader has already compacted (thesis 5.1). The
+ * follower builds the new state beside its old one, and switches with one WAL record. snapshots.ts has the streams.
+ * This file connects them to the Raft core.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -34,7 +34,7 @@ export interface CatchUpOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-/** A state that has arrived completely, and its machine. */
+/** A completely received state, and its state machine. */
 export interface ReceivedState {
   readonly state: StateBackend;
   readonly machine: Machine;
@@ -44,7 +44,7 @@ export class CatchUp {
   readonly #o: CatchUpOptions;
   readonly #sender: SnapshotSender | undefined;
   readonly #reception: SnapshotReception;
-  /** A received state that is not live yet: the log must first have a record that names it. */
+  /** A received state that is not live yet: the WAL must first have a record that names it. */
   incoming: ReceivedState | undefined;
 
   constructor(options: CatchUpOptions) {
@@ -52,7 +52,7 @@ export class CatchUp {
     const { world, mesh, stallMs, raft, driver, state, applied, isOver } = options;
     this.#reception = new SnapshotReception(world, stallMs, {
       generation: () => state().generation,
-      // Take no other snapshot before the switch to this one is durable.
+      // Accept no other snapshot before the switch to this one is durable.
       installing: () => this.incoming !== undefined,
       applied,
       contact: (from) => raft.leaderContact(from),
@@ -76,12 +76,12 @@ export class CatchUp {
     return this.#sender?.sent ?? 0;
   }
 
-  /** The lowest index of the snapshots under way. Their followers will need the log after it. */
+  /** The lowest index of the snapshots in flight. Their followers will need the log after it. */
   get lowestIndex(): LogIndex | undefined {
     return this.#sender?.lowestIndex();
   }
 
-  /** Starts and stops the snapshots that the Raft core has asked for. */
+  /** Starts and aborts snapshots as the Raft core requests. */
   send(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void {
     for (const { to, session } of abort) this.#sender?.abort(to, session);
     for (const { to, session } of send) {
@@ -94,14 +94,14 @@ export class CatchUp {
     this.#reception.accept(from, connection);
   }
 
-  /** Call this when the log's record for `incoming` is durable. Returns the state that is live from now on. */
+  /** Call this when the WAL record for `incoming` is durable. Returns the state that is live from now on. */
   take(): ReceivedState {
     const incoming = this.incoming!;
     this.incoming = undefined;
     return incoming;
   }
 
-  /** Resolves when an incomplete snapshot is deleted. Safe to call twice. */
+  /** Resolves when an incomplete snapshot is deleted. Idempotent. */
   close(): Promise<void> {
     this.#sender?.close();
     return this.#reception.close();
@@ -127,7 +127,7 @@ export class CatchUp {
     }
     const { installing } = raft;
     if (installing?.index !== message.index || installing.term !== message.snapshotTerm) {
-      // The Raft core has ignored the snapshot: its log has these entries, or the sender's term is over (N6 to N8).
+      // The Raft core has ignored the snapshot: its log has these entries, or the sender's term is stale (N6 to N8).
       this.incoming = undefined;
       await state.close();
       await world.disk.remove(`state-${state.generation}`);

@@ -1,6 +1,6 @@
 /**
- * Drops old revisions after a compaction, in small steps between other work (etcd-semantics 3.2). It waits for flushes
- * in between, because each dropped record takes memory until the next flush.
+ * Physical compaction: removes old revisions after a compaction, in small steps between other work (etcd-semantics
+ * 3.2). It waits for flushes in between, because each removed record takes memory until the next flush.
  */
 import { type Clock, sleep } from "../platform/clock.ts";
 import type { Applier } from "./applier.ts";
@@ -15,7 +15,7 @@ export interface CompactionRunnerOptions {
   readonly applier: Applier;
   readonly flusher: Flusher;
   readonly clock: Clock;
-  /** Once this is false, the run drops nothing more. */
+  /** Once this is false, the run removes nothing more. */
   readonly isRunning: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
@@ -29,8 +29,8 @@ export class CompactionRunner {
   }
 
   /**
-   * Starts a run, or joins the one under way. Resolves with true when all old revisions are gone from the disk too, and
-   * with false if the member stops first.
+   * Starts a run, or joins the one in progress. Resolves with true when all old revisions are gone from the disk too,
+   * and with false if the member stops first.
    */
   run(): Promise<boolean> {
     this.#run ??= this.#dropAll();
@@ -46,7 +46,7 @@ export class CompactionRunner {
         const isDone = applier.machine.compactStep(STEP);
         if (isDone || flusher.isFull) await flusher.flush();
         if (!isRunning()) return false;
-        // A paused flusher has flushed nothing, because a snapshot is about to replace the state. Go on with the new
+        // A paused flusher has flushed nothing, because a snapshot is about to replace the state. Continue with the new
         // state.
         if (isDone && !flusher.isPaused && !applier.machine.compactionPending) return true;
         await sleep(clock, PAUSE_MS);
@@ -55,8 +55,8 @@ export class CompactionRunner {
       onFailure(error);
       return false;
     } finally {
-      // Forget the run in the same turn as the last check of `compactionPending`. Otherwise the caller of a later
-      // compaction could join a run that no longer looks for new ones.
+      // Clear the run synchronously with the last check of `compactionPending`. Otherwise the caller of a later
+      // compaction could join a run that no longer checks for new ones.
       this.#run = undefined;
     }
   }

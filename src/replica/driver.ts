@@ -1,16 +1,16 @@
 /**
- * Connects the Raft core with the disk, the network and the clock (design section 4). The message lane carries out each
- * `Ready` at once. The disk lane writes one `PersistBatch` at a time. An example: n1 leads a cluster of three, a
- * write to its disk takes 1.2 ms, and the last entry is 3.
+ * The Raft driver, with group commit. Connects the Raft core to the disk, the network and the clock (design section 4).
+ * The message loop handles each `Ready` at once. The disk loop writes one `PersistBatch` at a time. An example: n1
+ * leads a cluster of three, a write to its disk takes 1.2 ms, and the last entry is 3.
  *
  *     ms       0.0              0.3           0.6           1.2                            1.8          2.4
- *     callers  put A            put B, put C                A is answered                               B, C answered
+ *     callers  put A            put B, put C                A returns                                   B, C return
  *     network  entry 4 = A -->                <-- n2 has 4  entry 5 = B + C, commit 4 -->  <-- n2 has 5
  *     disk     [ write entry 4 ........................... ][ write entry 5 .......................... ]
  *
- * - n1 sends entry 4 before this entry is on its own disk. So all members write at the same time.
- * - B and C come during a write. They wait for its end, and share one entry.
- * - The followers learn with entry 5 that entry 4 is committed. That saves a message.
+ * - n1 sends entry 4 before this entry is on its own disk. So all members write in parallel (thesis 10.2.1).
+ * - B and C arrive during a write. They wait until it completes, and share one entry and one fsync (thesis 10.2.2).
+ * - The commit index 4 is piggybacked on entry 5. That saves a message.
  */
 import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
@@ -32,23 +32,23 @@ import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
 
 /**
- * When the connection to the leader ends, a member asks for pre-votes this many times. After that, it waits for its
- * election timer.
+ * When the connection to the leader closes, a member requests pre-votes this many times. After that, it waits for its
+ * election timeout.
  */
 const HINT_ATTEMPTS = 5;
 /** How often deadlines are checked. */
 const EXPIRE_MS = 100;
-/** How long the leader holds back a new commit index, because the next entries that it sends carry the index too. */
+/** How long the leader delays a new commit index, so that it can be piggybacked on the next entries. */
 const UPDATE_MS = 1;
-/** After a commit, the leader waits this long for the next command of each caller. */
+/** Group commit: after a commit, the leader delays the next batch by this long for each caller. */
 const GATHER_MS = 0.2;
-/** The longest wait after a commit. */
+/** The maximum batch delay. */
 const GATHER_MS_MAX = 10;
-/** The wait also lasts at most this many times as long as the last write to the log. */
+/** The batch delay is also at most this many times as long as the last WAL write. */
 const GATHER_WRITES = 3;
-/** The wait ends once this share of the callers has sent a command. */
+/** The batch delay ends once this fraction of the callers has sent a command. */
 const MOST = 0.9;
-/** The wait also ends once there are this many commands. */
+/** The batch delay also ends once there are this many commands. */
 const MANY = 256;
 
 export interface DriverOptions {
@@ -65,23 +65,23 @@ export interface DriverOptions {
   readonly tickMs: number;
   readonly electionTicks: number;
   readonly electionTimeoutMs: number;
-  /** The most bytes of several requests in one entry. */
+  /** The maximum size in bytes of an entry with several requests. */
   readonly groupBytes: number;
 }
 
 export interface DriverHost {
   onSoft(soft: SoftState): void;
   onSnapshots(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void;
-  /** Returns the generation of the received state. The log's record of the switch to this state holds that number. */
+  /** Returns the generation of the received state. The WAL record of the switch to this state holds that number. */
   prepareInstall(meta: SnapshotMeta): Promise<number>;
-  /** The log's record of the switch is durable. Replace the state and the machine before this returns. */
+  /** The WAL record of the switch is durable. Replace the state and the state machine before this returns. */
   installed(meta: SnapshotMeta): void;
   onFailure(error: unknown): void;
 }
 
 /**
- * A caller that waits for the next write to the log. With `id`, the write also records that this member has seen
- * member `id` with data (bootstrap-check.ts).
+ * A caller that waits for the next WAL write. With `id`, the write also records that this member has seen member `id`
+ * with data (bootstrap-check.ts).
  */
 interface Note {
   readonly id: MemberId | undefined;
@@ -95,33 +95,34 @@ export class Driver {
   #hardState: HardState;
   soft: SoftState;
   #ticker: Timer | undefined;
-  /** Starts a campaign some time after the leader's connection ended. */
+  /** Starts a campaign shortly after the connection to the leader closed. */
   #hint: Timer | undefined;
   #lastTickAt: number;
   #scheduled = false;
-  /** The message lane is running. It continues until the core has no more work. */
+  /** The message loop is running. It continues until the core has no more work. */
   #pumping = false;
   #writing = false;
   #writeStartedAt = 0;
   /** How long the last write took. */
   #writeMs = 0;
   #slowWriteReported = false;
-  /** When this member last tried to hand leadership over because of its disk. */
+  /** When this member last tried to transfer its leadership because of a slow disk. */
   #transferredAt = -Infinity;
   #stopped = false;
-  /** Sends the new commit index to the followers, if no entries have taken it along until then. */
+  /** Sends the new commit index to the followers, unless it is piggybacked on entries before then. */
   #update: Timer | undefined;
   readonly #updateWaits = new TriedWait();
-  /** Ends the wait for more commands. */
+  /** Ends the batch delay. */
   #gathering: Timer | undefined;
   readonly #gatherings = new TriedWait();
-  /** How many commands the last wait gathered. 0 if the time ran out. */
+  /** How many commands the last batch delay collected. 0 if it timed out. */
   #gathered = 0;
   /** How many callers were waiting when entries were last committed. */
   #callers = 0;
   /**
-   * Entries were committed since the last proposal, so the event loop has had a turn. Without this check, a caller that
-   * repeats a refused command at once would keep the member from ever reading its sockets again.
+   * Entries were committed since the last proposal, so the event loop has had an iteration. Without this check, a
+   * caller that retries a rejected command at once would starve the event loop, and the member would never read its
+   * sockets again.
    */
   #hasCommitted = false;
   #expiredAt = 0;
@@ -129,8 +130,7 @@ export class Driver {
   #notes: Note[] = [];
   readonly #unreachable = new Set<MemberId>();
   /**
-   * Entries that this member proposes share blocks of memory. The log drops entries in order, so whole blocks become
-   * free.
+   * Entries that this member proposes share slabs of memory. The log is compacted in order, so whole slabs become free.
    */
   readonly #slab = new Slab();
   /** Writes that took longer than an election timeout. */
@@ -151,7 +151,7 @@ export class Driver {
     this.poke();
   }
 
-  /** Sends and writes nothing from now on. Does not wait for a write under way. */
+  /** Sends and writes nothing from now on. Does not wait for a write in flight. */
   stop(): void {
     this.#stopped = true;
     this.#ticker?.cancel();
@@ -163,9 +163,9 @@ export class Driver {
   }
 
   /**
-   * Call this after giving something to the Raft core. At the end of this turn, the driver takes the core's work, so
-   * that events of other connections share it. With `isAlone`, no such event is likely, and the driver waits only for
-   * the code that runs now.
+   * Call this after any input to the Raft core. The driver takes the core's work at the end of this event loop
+   * iteration, so that events of other connections are batched with it. With `isAlone`, no such event is likely, and
+   * the driver runs in a microtask.
    */
   poke(isAlone: boolean = false): void {
     if (this.#scheduled || this.#pumping || this.#stopped) return;
@@ -204,9 +204,9 @@ export class Driver {
   }
 
   /**
-   * If the peer was the leader, this member forgets it and asks for votes after a few ticks, because the leader may be
-   * gone. The delay depends on the member's id, so that members do not ask at the same time. If the leader is well,
-   * pre-votes keep this harmless (design section 4).
+   * If the peer was the leader, this member forgets it and campaigns after a few ticks, because the leader may be gone.
+   * The delay depends on the member's id, so that members do not campaign at the same time. If the leader is healthy,
+   * pre-vote keeps this harmless (thesis 9.6; design section 4).
    */
   peerDown(peer: MemberId): void {
     if (this.#stopped) return;
@@ -223,8 +223,8 @@ export class Driver {
   }
 
   /**
-   * Asks for pre-votes, and repeats that until an election begins. Other members may not have noticed yet that the
-   * leader is gone.
+   * Requests pre-votes, and retries until an election begins. Other members may not have noticed yet that the leader is
+   * gone.
    */
   #campaignAfter(ms: number, attempts: number, term: Term, votedFor: MemberId | undefined): void {
     const { raft, clock, tickMs } = this.#o;
@@ -240,7 +240,7 @@ export class Driver {
     });
   }
 
-  /** Resolves once it is on disk that this member has seen member `id` with data. */
+  /** Persists that this member has seen member `id` with data. Resolves once that is durable. */
   noteMember(id: MemberId): Promise<void> {
     return this.#noted(id);
   }
@@ -259,9 +259,9 @@ export class Driver {
   }
 
   /**
-   * The message lane. While a write is under way, a leader holds back proposals and appends until the write ends, or
-   * for a tick at most. It could not write its own copy sooner anyway, and one large entry costs less than many small
-   * ones.
+   * The message loop. While a write is in flight, a leader holds back proposals and appends until the write completes,
+   * or for a tick at most. It could not write its own copy sooner anyway, and one large entry costs less than many
+   * small ones.
    */
   pump(hold: Hold = this.#writing ? "appends" : "updates"): void {
     if (this.#stopped) return;
@@ -293,10 +293,10 @@ export class Driver {
   }
 
   /**
-   * The leader holds back a new commit index for a moment, because the next entries that it sends carry the index too.
-   * That saves a third of the frames while one caller writes one thing after another. But if the caller first waits for
-   * a watcher at a follower, no next entry comes, and the wait only costs time. So after a wait in vain, the leader
-   * sends the next commit indexes without a wait.
+   * The leader delays a new commit index briefly, so that it can be piggybacked on the next entries. That saves a third
+   * of the frames while one caller writes sequentially. But if the caller first waits for a watcher on a follower, no
+   * next entry comes, and the delay only adds latency. So after a useless delay, the leader sends the next commit
+   * indexes without one.
    */
   #planUpdate(): void {
     if (this.#update !== undefined) {
@@ -306,7 +306,7 @@ export class Driver {
       return;
     }
     const waits = this.#updateWaits.isWorthIt();
-    // Even without a wait, the index is sent after the answers to the callers.
+    // Even without a delay, the index is sent after the responses to the callers.
     this.#update = this.#o.clock.after(waits ? UPDATE_MS : 0, () => {
       this.#update = undefined;
       if (waits) this.#updateWaits.ended(false);
@@ -315,9 +315,9 @@ export class Driver {
   }
 
   /**
-   * Whether to propose the waiting commands now. Callers whose commands were just committed are about to send the next
-   * ones, so a short wait puts all of them into one write. Without it, the callers split into two halves that take
-   * turns.
+   * Group commit: whether to propose the queued commands now. Callers that just got a response will soon send their
+   * next command. So delay the batch briefly, and pay one fsync for all of them. Without the delay, the callers split
+   * into two halves that alternate.
    */
   #hasGathered(): boolean {
     const { clock, groupBytes, proposals } = this.#o;
@@ -328,8 +328,8 @@ export class Driver {
       if (!isEnough) return false;
       this.#gathering.cancel();
       this.#gathering = undefined;
-      // If each wait gathers more commands than the one before, commands come at a steady rate, and waiting gains
-      // nothing. So such a wait does not count as useful.
+      // If each delay collects more commands than the one before, commands arrive at a steady rate, and a delay gains
+      // nothing. So such a delay does not count as useful.
       if (waiting <= this.#gathered) this.#gatherings.ended(true);
       this.#gathered = waiting;
       return true;
@@ -352,7 +352,7 @@ export class Driver {
     const outbox = this.#outbox;
     this.#outbox = [];
     const leads = this.soft.role === "leader";
-    // Ask the core itself: it may have stepped down since it last reported its role.
+    // Check with the core itself: it may have stepped down since it last reported its role.
     const own = outbox.some(({ onlyIn }) => onlyIn !== undefined) ? raft.status() : undefined;
     const forwardedIn = leads ? undefined : this.soft.term;
     const entries: { readonly ref: number; readonly data: Uint8Array }[] = [];
@@ -370,7 +370,7 @@ export class Driver {
       bytes = 0;
     };
     for (const proposal of outbox) {
-      // The deadline of this command has passed. Its caller was told that it is not applied, so do not propose it.
+      // The deadline of this command has passed. Its caller got the outcome "rejected", so do not propose it.
       if (!proposals.waits(proposal.envelope)) continue;
       const { change, data, envelope, onlyIn } = proposal;
       if (onlyIn !== undefined && (own?.role !== "leader" || own.term !== onlyIn)) {
@@ -422,7 +422,7 @@ export class Driver {
       const bulk = message.kind === "append" || message.kind === "forwardPropose";
       const sent = mesh?.send(to, measure(writeMessage, message), !bulk) ?? false;
       if (sent) continue;
-      // These commands have certainly not left, so they can be offered again.
+      // These commands were certainly not sent, so they are safe to retry.
       if (message.kind === "forwardPropose") {
         for (const { ref } of message.proposals) this.#o.proposals.dropped(ref, "noLeader");
       }
@@ -433,7 +433,7 @@ export class Driver {
     this.#unreachable.clear();
   }
 
-  /** The disk lane: one write at a time. */
+  /** The disk loop: one write at a time. */
   async #persist(batch: PersistBatch | undefined): Promise<void> {
     const { raft, wal, log, clock } = this.#o;
     let notes = this.#notes;
@@ -470,7 +470,7 @@ export class Driver {
   #onTimer(): void {
     if (this.#stopped) return;
     const missed = Math.floor((this.#o.clock.now() - this.#lastTickAt) / this.#o.tickMs);
-    // After a pause of this process, messages in the sockets may show that the leader is well. Read them first.
+    // After a pause of this process, messages in the sockets may show that the leader is healthy. Read them first.
     if (missed > 2) this.#o.clock.defer(() => this.#tick());
     else this.#tick();
   }
@@ -505,8 +505,8 @@ export class Driver {
   }
 
   /**
-   * If a leader's disk stalls, the leader transfers leadership, because a follower's disk may work (design section 4).
-   * An attempt blocks proposals for up to an election timeout, so the leader pauses before the next attempt.
+   * If a leader's disk stalls, the leader transfers its leadership, because a follower's disk may work (design section
+   * 4). An attempt blocks proposals for up to an election timeout, so the leader backs off before the next attempt.
    */
   #watchDisk(now: number): void {
     const { raft, electionTimeoutMs, log } = this.#o;
@@ -518,7 +518,7 @@ export class Driver {
     }
     if (this.soft.role !== "leader" || now - this.#transferredAt < 2 * electionTimeoutMs) return;
     const status = raft.status();
-    // A transfer is already under way.
+    // A transfer is already in progress.
     if (status.leadTransferee !== undefined) return;
     const best = bestSuccessor(status);
     if (best !== undefined && raft.transferLeader(best)) this.#transferredAt = now;
@@ -526,8 +526,8 @@ export class Driver {
 }
 
 /**
- * The voter with the longest matching log, among those that answered lately. Members in state `replicate` come first:
- * the others may have lost their connection.
+ * The best transferee: the recently active voter with the longest matching log. Members in state `replicate` come
+ * first: the others may have lost their connection.
  */
 export function bestSuccessor(status: ReturnType<Raft["status"]>): MemberId | undefined {
   let best: (typeof status.progress)[number] | undefined;

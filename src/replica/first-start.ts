@@ -1,9 +1,9 @@
 /**
- * Decides whether a member without data may take part. Either this is its first start, or it has run before, voted, and
- * lost its data. So it takes part only when all other members have said that they never saw it with data. If the
- * cluster runs already, its list of members replaces the configured one.
+ * The first start: decides whether a member without data may join the cluster. Either this is its first start, or it
+ * has run before, voted, and lost its data. So it joins only when all other members have confirmed that they never saw
+ * it with data. If the cluster is already running, its member list replaces the configured one.
  *
- * This class only computes. `BootstrapCheck` speaks with the others, and does what each step says.
+ * This class does no I/O. `BootstrapCheck` talks to the other members, and executes each step.
  */
 import { type ErrorDetails, StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
@@ -13,11 +13,11 @@ import type { Hello } from "./hello.ts";
 
 export type FirstStartStep =
   | { readonly kind: "wait" }
-  /** Ask the member at this address for the members of the running cluster. Then call `told` or `notTold`. */
+  /** Request the member list of the running cluster from the member at this address. Then call `told` or `notTold`. */
   | { readonly kind: "ask"; readonly url: string }
-  /** Take part with this state. */
+  /** Start with this state. */
   | { readonly kind: "begin"; readonly initial: InitialState }
-  /** The running cluster has another state for this member. Check it like the first one. */
+  /** The running cluster has another initial state for this member. Check it like the first one. */
   | { readonly kind: "checkAgain"; readonly initial: InitialState }
   | { readonly kind: "refuse"; readonly error: StoreError };
 
@@ -27,15 +27,15 @@ export class FirstStart {
   readonly #name: string;
   readonly #peerUrl: string | undefined;
   readonly #initial: InitialState;
-  /** Members that have not answered yet. */
+  /** Members that have not responded yet. */
   readonly #missing: Set<MemberId>;
   /** Members that have seen this one with data. */
   readonly #sawData = new Set<MemberId>();
-  /** The question under way. `refusal` is the reason for it, if a member has refused this one. */
+  /** The request in flight for the member list. `refusal` is its cause, if a member has rejected this one. */
   #asked: { readonly refusal: StoreError | undefined } | undefined;
   /** A running cluster may know this member by another id. */
   #isRefused = false;
-  /** The error with which this member ends, because another one has seen it with data. */
+  /** The error with which this member fails, because another one has seen it with data. */
   #lost: StoreError | undefined;
 
   constructor(name: string, peerUrl: string | undefined, initial: InitialState) {
@@ -45,22 +45,22 @@ export class FirstStart {
     this.#missing = new Set(initial.peersToCheck.map(({ id }) => id));
   }
 
-  /** The names of the members that have not answered yet. */
+  /** The names of the members that have not responded yet. */
   get waitsFor(): readonly string[] {
     return this.#initial.members.filter(({ id }) => this.#missing.has(id)).map(({ name }) => name);
   }
 
   /**
-   * False once a member has said that it has seen this one with data. So look again right before the member begins: one
-   * that was added later may have said so at the last moment.
+   * False once a member has reported that it has seen this one with data. So check again right before the member
+   * starts: a member that was added later may have reported it at the last moment.
    */
   get mayBegin(): boolean {
     return this.#lost === undefined;
   }
 
   /**
-   * The other member says what it remembers. That counts only once the connection is up, because a member also says it
-   * to a removed member, and then refuses the connection.
+   * The peer's hello lists the members that it has seen with data. That counts only once the connection is up, because
+   * a member also sends its hello to a removed member, and then rejects the connection.
    */
   heard(peer: MemberId, { noted }: Hello): void {
     if (noted.includes(this.#initial.memberId)) this.#sawData.add(peer);
@@ -70,8 +70,8 @@ export class FirstStart {
     this.#missing.delete(peer);
     if (this.#sawData.has(peer)) {
       this.#lost = dataMissed(this.#name, this.#initial, peer);
-      // The cluster may have removed this member and added it again with another id. So ask for the list of members.
-      // This member has no address of a peer that it does not know.
+      // The cluster may have removed this member and added it again with another id. So request the member list. This
+      // member has no address of a peer that it does not know.
       const { peersToCheck } = this.#initial;
       return this.#ask((peersToCheck.find(({ id }) => id === peer) ?? peersToCheck[0]!).urls[0]!);
     }
@@ -84,15 +84,15 @@ export class FirstStart {
     return this.#ask(url, refusal);
   }
 
-  /** Call this from time to time. The cluster may have removed a member whose answer is still missing. */
+  /** Call this periodically. The cluster may have removed a member whose response is still missing. */
   remind(): FirstStartStep {
     const answered = this.#initial.peersToCheck.find(({ id }) => !this.#missing.has(id));
     return answered?.urls[0] === undefined ? WAIT : this.#ask(answered.urls[0]);
   }
 
   /**
-   * Call this if the operator is sure that this member never had data. Members that do not answer may be lost for good,
-   * and the others may need this one for a majority.
+   * Call this if the operator is sure that this member never had data. Members that do not respond may be lost
+   * permanently, and the others may need this one for a quorum.
    */
   waitNoLonger(): FirstStartStep {
     const mayBegin = this.mayBegin && !this.#isRefused && this.#asked === undefined;
@@ -123,7 +123,7 @@ export class FirstStart {
 
   notTold(error: StoreError): FirstStartStep {
     this.#asked = undefined;
-    // The peer is also waiting, has stopped, or has no leader. After the next refusal or reminder, ask again.
+    // The peer is also waiting, has stopped, or has no leader. Retry after the next rejection or `remind`.
     const isTemporary = error.status === "UNAVAILABLE" || error.status === "RESOURCE_EXHAUSTED";
     if (!isTemporary) return { kind: "refuse", error };
     return this.#lost === undefined ? WAIT : { kind: "refuse", error: this.#lost };

@@ -1,6 +1,6 @@
 /**
- * Decides when the state is flushed, and how much of the log is released after that. An entry leaves the log only when
- * the durable state includes it (design section 5, raft-notes K1 to K3).
+ * Flushes and log compaction. Decides when to flush the state to disk, and how far to compact the Raft log afterwards.
+ * An entry is compacted only when the flushed state includes it (thesis 5.1; design section 5, raft-notes K1 to K3).
  */
 import { type LogIndex, logIndex, type MemberId, type Term } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
@@ -18,36 +18,36 @@ export interface FlusherOptions {
   readonly flushBytes: number;
   readonly trailingEntries: number;
   readonly trailingBytes: number;
-  /** How much of the log is kept for an active follower that lags. */
+  /** How many bytes of log are retained for an active follower that lags. */
   readonly followerBytes: number;
-  /** How much of the log is kept while a snapshot is on its way to a follower. */
+  /** How many bytes of log are retained while a snapshot is in flight to a follower. */
   readonly sessionBytes: number;
-  /** The lowest index of the snapshots under way. Their followers need the log after it. */
+  /** The lowest index of the snapshots in flight. Their followers need the log after it. */
   readonly sessionIndex: () => LogIndex | undefined;
   readonly observe: (seconds: number) => void;
   /** Called after each flush. */
   readonly flushed: () => void;
   /**
-   * Makes the log write a record although nothing waits for one, so that segments with only released entries can be
+   * Makes the WAL write a record although nothing waits for one, so that segments with only compacted entries can be
    * removed.
    */
   readonly writeRecord: () => void;
   readonly onFailure: (error: unknown) => void;
 }
 
-/** How long the log is kept for a member whose connection ended: enough for a restart. */
+/** How long the log is retained for a member that disconnected: enough for a restart. */
 const AWAY_MS = 60_000;
-/** How long the log is kept after the member's return. By then the member has the missing entries. */
+/** How long the log is retained after the member reconnects. By then the member has the missing entries. */
 const BACK_MS = 10_000;
-/** The most changes that gather during a flush, as a multiple of `flushBytes`. */
+/** The limit for changes that are buffered during a flush, as a multiple of `flushBytes`. */
 const GATHERED_FLUSHES = 4;
-/** The most log for members that are away, as a multiple of the trailing window. */
+/** The limit for the log that is retained for disconnected members, as a multiple of the trailing window. */
 const AWAY_WINDOWS = 4;
 
-/** A member whose connection ended, and where the log began at that time. */
+/** A member that disconnected, and where the log began at that time. */
 interface Absence {
   readonly base: LogIndex;
-  /** Nothing is kept for the member after this time. */
+  /** Nothing is retained for the member after this time. */
   until: number;
 }
 
@@ -62,7 +62,7 @@ export class Flusher {
   #keepsForOthers = false;
   /**
    * For some indexes, how many requests and bytes were applied up to there. From this the flusher knows how much log
-   * remains after a release.
+   * remains after a compaction.
    */
   #samples: ({ readonly index: number } & Amount)[] = [];
   #total: Amount = { requests: 0, bytes: 0 };
@@ -101,16 +101,17 @@ export class Flusher {
   }
 
   /**
-   * Changes come faster than they are flushed. The applier must wait, or they would fill the memory. Changes that are
-   * being flushed do not count, because a single large entry may have made more than the limit.
+   * Backpressure: changes arrive faster than they are flushed. The applier must wait, or they would exhaust the memory.
+   * Changes that are being flushed do not count, because a single large entry may have made more than the limit.
    */
   get isOverfull(): boolean {
     return this.#state.bufferedBytes >= GATHERED_FLUSHES * this.#o.flushBytes;
   }
 
   /**
-   * A voter that restarts needs the entries that it has missed. Every member keeps them, because any member may lead
-   * next. Without them the voter would need a whole snapshot, and until it has arrived, there may be no quorum.
+   * A voter that restarts needs the entries that it has missed. Every member retains them, because any member may
+   * become the leader. Without them the voter would need a whole snapshot, and until it has arrived, there may be no
+   * quorum.
    */
   peerDown(peer: MemberId): void {
     const until = this.#o.clock.now() + AWAY_MS;
@@ -126,14 +127,15 @@ export class Flusher {
 
   /** Resolves when everything that is applied now is durable, or when the flusher is stopped or paused. */
   flush(): Promise<void> {
-    // The flush under way may have begun before the last entries were applied, so another flush must follow.
+    // The flush in flight may have begun before the last entries were applied, so another flush must follow.
     if (this.#running !== undefined) return this.#running.then(() => this.#running ?? this.flush());
     if (this.#stopped) return Promise.resolve();
     const running = this.#flush().finally(() => {
       this.#running = undefined;
     });
     this.#running = running;
-    // Usually the next applied entry begins a flush. But the applier may be waiting for this flush, so look here too.
+    // Usually the next applied entry triggers a flush. But the applier may be waiting for this flush, so check here
+    // too.
     running.then(
       () => {
         if (this.isFull) this.#consider();
@@ -143,7 +145,7 @@ export class Flusher {
     return running;
   }
 
-  /** No flush begins until `resume`. Resolves when none is under way. */
+  /** No flush begins until `resume`. Resolves when none is in flight. */
   async pause(): Promise<void> {
     this.isPaused = true;
     await this.#running;
@@ -162,11 +164,12 @@ export class Flusher {
       return;
     }
     if (this.#keepsForOthers) this.#release();
-    // Since the last flush, the log may have released segments of long values. Remove those that nobody else uses.
+    // Since the last flush, log compaction may have released segments with large values. Remove those that are no
+    // longer in use.
     void this.#state.sweep();
   }
 
-  /** Entries were applied since the last flush, a compaction has dropped records, or long values must move. */
+  /** Entries were applied since the last flush, a compaction has removed records, or large values must be relocated. */
   get #isDue(): boolean {
     const { appliedIndex, bufferedBytes, wantsFlush } = this.#state;
     return this.#o.applier.machine.applied.index > appliedIndex || bufferedBytes > 0 || wantsFlush;

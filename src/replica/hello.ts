@@ -1,6 +1,6 @@
 /**
- * What members tell each other in the handshake (design section 6). A member that comes back without data may have
- * forgotten a vote. So every member remembers which others it has seen with data, and sends their ids in the handshake.
+ * The hello that members exchange in the handshake (design section 6). A member that comes back without data may have
+ * lost a vote. So every member records which others it has seen with data, and sends their ids in the handshake.
  */
 import { readCounter, viewOf } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -19,38 +19,39 @@ export interface Hello {
 }
 
 /**
- * Two clusters with the same settings have members with the same ids. If a host name leads to a member of the wrong
- * cluster, that member must not vote here, or confirm entries that its own log does not have. Only the id from the log
- * tells the two clusters apart.
+ * Two clusters with the same settings have members with the same ids. If a host name resolves to a member of the wrong
+ * cluster, that member must not vote here, or acknowledge entries that its own log does not have. Only the id from the
+ * log distinguishes the two clusters.
  */
 export function requireSameLog(ours: ClusterId, theirs: ClusterId): void {
   if (ours === theirs || ours === NO_CLUSTER || theirs === NO_CLUSTER) return;
-  // The text must fit into the 123 bytes with which a WebSocket can close.
+  // The message must fit into the 123 bytes of a WebSocket close reason.
   throw new StoreError("CLUSTER_MISMATCH", {
     message: "this is another cluster with the same settings: correct the address or host name",
   });
 }
 
 /**
- * Whether to remember this member. Record it before the handshake ends: if the member ever comes back without data, this
- * one then knows that the data was lost.
+ * Whether to record this member as seen with data. Record it before the handshake completes: if the member ever comes
+ * back without data, this one then knows that the data was lost.
  */
 export function isNew(noted: ReadonlySet<MemberId>, peer: MemberId, { holdsData }: Hello): boolean {
   return holdsData && !noted.has(peer);
 }
 
 /**
- * Whether to tell a new member this list of members without a majority that confirms it. That is so only if a member in
- * the list has never run, which shows as an empty name. The cluster may be growing from one member to two, and then has
- * no majority until the new member runs.
+ * Whether to send a new member this member list although no quorum has confirmed it. Only if a member in the list has
+ * never run, which shows as an empty name. The cluster may be growing from one member to two, and then has no quorum
+ * until the new member runs.
  */
 export function mayTell(members: readonly Member[]): boolean {
   return members.some(({ name }) => name === "");
 }
 
 /**
- * The newest forms of members' messages and entries that this build reads. A build with a newer form raises it, and uses
- * that form only when all the members concerned have named at least its number.
+ * The peer protocol version: the newest formats of peer messages and entries that this build reads. A build with a
+ * newer format increments it, and uses that format only when all the members concerned have announced at least its
+ * version.
  */
 const VERSION = 3;
 /** The version of the first release. Lower numbers were never published. */
@@ -74,7 +75,7 @@ export function encodeHello(hello: Hello): Uint8Array {
 /** The `VERSION` of the member that has sent this hello. */
 export const versionIn = (hello: Uint8Array): number => hello[0]!;
 
-/** A newer member may say more behind this. Throws `RangeError` for malformed bytes. */
+/** A newer member may append more fields. Throws `RangeError` for malformed bytes. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const view = viewOf(bytes);
   const end = bytes.length < HELLO_HEAD ? Number.POSITIVE_INFINITY : HELLO_HEAD + 8 * view.getUint32(10);

@@ -12,14 +12,14 @@ import type { StateBackend } from "../storage/state-backend.ts";
 /** The key of the Raft configuration at the applied index. */
 export const CONF_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.conf);
 
-/** So many steps take a few milliseconds. */
+/** This many steps take a few milliseconds. */
 const LOAD_STEPS_PER_TURN = 8_192;
 
 export function machineLoader({ random, hashSeed }: Pick<World, "random" | "hashSeed">): MachineLoader {
   return new MachineLoader(hashSeed?.() ?? random.bytes(8));
 }
 
-/** Works in slices, so that the process can do other work meanwhile. */
+/** Time-sliced, so that it does not block the event loop. */
 export async function loadMachine(
   state: StateBackend,
   world: Pick<World, "clock" | "random" | "hashSeed">,

@@ -1,7 +1,7 @@
 /**
- * The members of the cluster and their addresses. Before this member tells a removed peer of the removal, it writes the
- * change to its disk. The peer may stop at once. If this member then lost the change in a crash, nobody could send it
- * again in a cluster of two (M14).
+ * Cluster membership: the members and their addresses. This member persists a removal before it notifies the removed
+ * peer. The peer may stop at once. If this member then lost the change in a crash, no member could send it again in a
+ * cluster of two (M14).
  */
 import { StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
@@ -40,10 +40,11 @@ export class Membership {
   readonly #o: MembershipOptions;
   #state: StateBackend;
   conf: ConfState;
-  /** How many applied configuration changes may not be on the disk yet. */
+  /** How many applied configuration changes may not be persisted yet. */
   #unwritten = 0;
   /**
-   * The last known addresses of each member, also of removed ones: they still vote until the joint configuration ends.
+   * The last known addresses of each member, also of removed ones: they still vote until the cluster leaves the joint
+   * configuration.
    */
   readonly #lastUrls = new Map<MemberId, readonly string[]>();
 
@@ -53,12 +54,12 @@ export class Membership {
     this.conf = confOf(state);
   }
 
-  /** Whether to refuse connections of this peer, because it was removed. */
+  /** Whether to reject connections from this peer, because it was removed. */
   refuses(peer: MemberId): boolean {
     return this.#unwritten === 0 && this.#o.machine().removedMembers.has(peer);
   }
 
-  /** `change` is undefined if the machine refused it. */
+  /** `change` is undefined if the state machine rejected it. */
   applied({ index }: Entry, change: ConfChange | undefined): void {
     const { log, written } = this.#o;
     const wasJoint = this.conf.votersOutgoing.length > 0;
@@ -107,14 +108,14 @@ export class Membership {
     if (machine().removedMembers.has(self)) onRemoved();
   }
 
-  /** Looks for the name too: after `member replace`, the member's id no longer follows from the list. */
+  /** Also matches by name: after `member replace`, the member's id is no longer derived from the list. */
   #listedUrls(id: MemberId, name: string): readonly string[] {
     const found = this.#o.listed.find((member) => member.id === id || (name !== "" && member.name === name));
     return found?.peerUrls ?? [];
   }
 }
 
-/** Throws `MEMBER_BAD_URLS`. A bad address would cut a member off from its cluster. */
+/** Throws `MEMBER_BAD_URLS`. A bad address would isolate a member from its cluster. */
 export function checkPeerUrls(urls: readonly string[]): void {
   if (urls.length === 0 || !urls.every((url) => HAS_PORT.test(url))) throw new StoreError("MEMBER_BAD_URLS");
   try {

@@ -3,7 +3,7 @@ import type { SoftState } from "../raft/ready.ts";
 import type { Applied, Machine } from "../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../transport/peers.ts";
 
-/** A part of the member that follows the log. */
+/** An observer of the replica: a component of the member that reacts to the log and to role changes. */
 export interface Part {
   /** The replica is running. */
   start?(): void;
@@ -14,17 +14,17 @@ export interface Part {
   led?(soft: SoftState): void;
   /** A snapshot has replaced the whole state. */
   replaced?(machine: Machine): void;
-  /** The member ends because of `error`. `stop` follows at once. */
+  /** The member stops because of `error`. `stop` follows at once. */
   failed?(error: StoreError): void;
-  /** Nothing may be proposed, written or answered any more. */
+  /** No more proposals, writes or responses from now on. */
   stop?(): void;
   /** Called before the databases close. */
   close?(): Promise<void>;
 }
 
-/** Gets the times that the replica measures, in seconds. */
+/** Receives the latencies that the replica measures, in seconds. */
 export interface Timings {
-  /** How long the caller of a command waits. Every fourth command is measured. */
+  /** How long the caller of a command waits. Every fourth command is sampled. */
   readonly write: (seconds: number) => void;
   readonly walFsync: (seconds: number) => void;
   readonly stateFlush: (seconds: number) => void;
@@ -40,7 +40,7 @@ export interface ReplicaMetrics {
   readonly stateUnflushedBytes: number;
   /** The first index in the log. */
   readonly firstIndex: number;
-  /** Writes to the log that took longer than an election timeout. */
+  /** WAL writes that took longer than an election timeout. */
   readonly slowDisk: number;
   readonly snapshotsSent: number;
   readonly peersConnected: number;

@@ -1,4 +1,4 @@
-/** Opens or creates a member's directory, and loads its state machine. */
+/** Opens or creates a member's data directory, and loads its state machine. */
 
 import type { OwnedClock } from "../platform/clock.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -10,7 +10,7 @@ import { checkBootstrap } from "./bootstrap-check.ts";
 import { CONF_KEY, loadMachine } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 
-/** A world whose timers end with the member. */
+/** A world whose timers are cancelled when the member stops. */
 export interface OwnedWorld extends ReplicaWorld {
   readonly clock: OwnedClock;
 }
@@ -23,8 +23,8 @@ export interface Opened {
 }
 
 /**
- * A member without data may first have to wait for the answers of all others. `aborted` ends the wait. A failure leaves
- * nothing open.
+ * A member without data may first have to wait for the responses of all others. `aborted` cancels the wait. A failure
+ * leaves nothing open.
  */
 export async function openMember(world: OwnedWorld, options: ReplicaOptions, aborted: Promise<void>): Promise<Opened> {
   const { disk, checksum, log, clock, segmentBytes } = world;

@@ -5,9 +5,9 @@ import type { Member } from "../protocol/key-value.ts";
 import type { Network } from "../transport/network.ts";
 import type { ApplierTurns } from "./applier.ts";
 
-/** A member of a new cluster. All members must get the same list of members. */
+/** An initial member of a new cluster. All members must get the same member list. */
 export interface StaticMember {
-  /** No other member may have the same name. */
+  /** Must be unique in the cluster. */
   readonly name: string;
   /** Where the other members reach it, for example "ws://10.0.0.7:7401". */
   readonly peerUrl: string;
@@ -16,23 +16,23 @@ export interface StaticMember {
 }
 
 /**
- * How a member without data begins. Later starts use only the addresses in this option, and refuse a directory that
- * belongs to another member.
+ * How a member without data bootstraps. Later starts use only the addresses in this option, and reject a data directory
+ * that belongs to another member.
  *
- * With `skipWaitForPeers`, the operator is sure that this member never had data. So the member waits only for a while
- * until the others have answered.
+ * With `skipWaitForPeers`, the operator is sure that this member never had data. So the member waits only for a limited
+ * time for the others to respond.
  */
 export type Bootstrap =
   /** A cluster of one, with a random id. With `hasJoined`, a larger cluster knows the member by this name. */
   | { readonly kind: "alone"; readonly hasJoined?: boolean }
-  /** Every member starts with the same list. Ids are computed from the token and the names. */
+  /** Every member starts with the same list. Ids are derived from the cluster token and the names. */
   | {
       readonly kind: "static";
       readonly token: string;
       readonly members: readonly StaticMember[];
       readonly skipWaitForPeers?: boolean | undefined;
     }
-  /** The member was added to a running cluster by `memberAdd`, which gave the id. */
+  /** The member was added to a running cluster by `memberAdd`, which assigned the id. */
   | {
       readonly kind: "join";
       readonly id: MemberId;
@@ -56,35 +56,44 @@ export interface ReplicaOptions {
   /** Milliseconds between two heartbeats of the leader. Default 100. */
   readonly heartbeatMs?: number | undefined;
   /**
-   * If a member hears nothing from the leader for this many milliseconds, plus a random time of up to the same length,
-   * it asks for votes. At least five heartbeats. Default 1,000.
+   * The election timeout in milliseconds. If a member hears nothing from the leader for this long, plus a random time
+   * of up to the same length, it starts an election. At least five heartbeat intervals. Default 1,000.
    */
   readonly electionTimeoutMs?: number | undefined;
-  /** All members share this secret, to recognise each other. Required if `listenPeerUrl` is not a loopback address. */
+  /**
+   * The secret that all members share, to authenticate each other. Required if `listenPeerUrl` is not a loopback
+   * address.
+   */
   readonly secret?: string | undefined;
   /**
-   * Origins of web pages that may connect, for example "https://example.org". Default: none. Programs outside of
+   * Origins of web pages that may connect, for example "https://example.org". Default: none. Applications outside of
    * browsers need no origin.
    */
   readonly allowedOrigins?: readonly string[] | undefined;
-  /** The largest write in bytes. A larger one is refused with `REQUEST_TOO_LARGE`. Default 1.5 MiB. */
+  /** The maximum size of a write in bytes. A larger one is rejected with `REQUEST_TOO_LARGE`. Default 1.5 MiB. */
   readonly maxRequestBytes?: number | undefined;
-  /** Milliseconds between writes to the state database. Until then, changes are in the log on disk. Default 1,000. */
+  /**
+   * Milliseconds between flushes to the state database. Until then, changes are durable in the write-ahead log. Default
+   * 1,000.
+   */
   readonly flushIntervalMs?: number | undefined;
-  /** If the changes have this many bytes before the interval is over, the member writes them at once. Default 8 MiB. */
+  /**
+   * If the buffered changes reach this many bytes before the interval is over, the member flushes them at once. Default
+   * 8 MiB.
+   */
   readonly flushBytes?: number | undefined;
   /**
-   * How many applied writes the log keeps for followers that lag. A follower that lags more needs a snapshot. Default
+   * How many applied writes the log retains for followers that lag. A follower that lags more needs a snapshot. Default
    * 5,000.
    */
   readonly trailingEntries?: number | undefined;
-  /** The most bytes of applied writes that the log keeps for such followers. Default 16 MiB. */
+  /** The maximum bytes of applied writes that the log retains for such followers. Default 16 MiB. */
   readonly trailingBytes?: number | undefined;
-  /** How many writes may wait to be committed. One more is refused with `TOO_MANY_REQUESTS`. Default 50,000. */
+  /** How many writes may wait to be committed. Further ones are rejected with `TOO_MANY_REQUESTS`. Default 50,000. */
   readonly maxPendingProposals?: number | undefined;
   /** How many bytes of writes may wait to be committed. Default 128 MiB. */
   readonly maxPendingBytes?: number | undefined;
-  /** "joint" uses a joint configuration for every change of members, for tests. Default "auto". */
+  /** "joint" uses joint consensus for every membership change, for tests. Default "auto". */
   readonly membershipTransition?: "auto" | "joint" | undefined;
 }
 
@@ -110,16 +119,16 @@ export const STATIC_MEMBERS: Shape<readonly StaticMember[]> = listOf(
   object<StaticMember>({ name: text, peerUrl: text, clientUrl: text }, "name", "peerUrl"),
 );
 
-/** What the platform gives to a member, and the network. */
+/** The platform's interfaces for a member, and the network. */
 export interface ReplicaWorld extends World {
   readonly network: Network;
-  /** The size at which a segment of the log is full. Default 16 MiB. */
+  /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */
   readonly turns?: ApplierTurns | undefined;
 }
 
-/** The token of a cluster whose options have no token. */
+/** The cluster token if the options have none. */
 export const DEFAULT_TOKEN = "quorate-cluster";
 
 export const REPLICA_DEFAULTS = {

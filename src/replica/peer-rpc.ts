@@ -1,10 +1,10 @@
 /**
- * Requests that a member passes on to another one, usually the leader. They use the same connections as Raft's
+ * Peer RPC: requests that a member forwards to another one, usually the leader. They use the same connections as Raft's
  * messages. A message begins with the bytes `PEER_CALL` and `REQUEST`, `ANSWER` or `ERROR`. Then follow:
  *
- *    request   number of the call: 4 bytes | timeout in ms: 4 bytes | request
- *    answer    number of the call: 4 bytes | response
- *    error     number of the call: 4 bytes | error
+ *    request    call id: 4 bytes | timeout in ms: 4 bytes | request
+ *    response   call id: 4 bytes | response
+ *    error      call id: 4 bytes | error
  */
 import { viewOf } from "../base/bytes.ts";
 import { outcomeWithoutAnswer, StoreError } from "../base/errors.ts";
@@ -33,27 +33,27 @@ const ERROR = 2;
 const REQUEST_HEADER = 10;
 const ANSWER_HEADER = 6;
 
-/** The most calls in each direction. */
+/** The maximum number of calls in flight in each direction. */
 const CALLS_MAX = 1 << 14;
-/** The longest time for a call. */
+/** The maximum timeout of a call. */
 const SERVE_MS_MAX = 60_000;
 
 export interface PeerCallsOptions {
   readonly clock: Clock;
-  /** Counts the starts of this member. With it, an answer from before a restart matches no new call. */
+  /** Counts the starts of this member. With it, a response from before a restart matches no new call. */
   readonly incarnation: number;
   /** Returns false if the message was certainly not sent. */
   readonly send: (to: MemberId, message: Uint8Array) => boolean;
-  /** Answers a request of another member, or rejects. */
+  /** Handles a request of another member, or rejects. */
   readonly serve: (request: Request, deadline: number) => Promise<Result>;
   readonly header: () => ResponseHeader;
 }
 
 export class PeerCalls {
   readonly #o: PeerCallsOptions;
-  /** With the member that was asked. */
+  /** Each call is stored with the member that it was sent to. */
   readonly #waiting: WaitingCalls<MemberId>;
-  /** Twelve bits of `incarnation`, and twenty for the number of the call. */
+  /** A call id has 12 bits of `incarnation`, and 20 bits for the number of the call. */
   readonly #firstNumber: number;
   #serving = 0;
 
@@ -66,8 +66,8 @@ export class PeerCalls {
   }
 
   /**
-   * Throws the error of the other member. If no answer comes, throws `TIMEOUT`, `CONNECTION_LOST`, `LEADER_CHANGED` or
-   * `STOPPED`. If nothing was sent, throws `NO_LEADER` or `TOO_MANY_REQUESTS`.
+   * Throws the error of the other member. If no response arrives, throws `TIMEOUT`, `CONNECTION_LOST`, `LEADER_CHANGED`
+   * or `STOPPED`. If nothing was sent, throws `NO_LEADER` or `TOO_MANY_REQUESTS`.
    */
   async call<Q extends Request>(to: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
     const timeoutMs = Math.max(1, Math.min(SERVE_MS_MAX, Math.ceil(deadline - this.#o.clock.now())));
@@ -110,12 +110,12 @@ export class PeerCalls {
     }
   }
 
-  /** The connection ended, so the peer's answers will not come. */
+  /** The connection closed, so the peer's responses will not arrive. */
   peerDown(peer: MemberId): void {
     this.#waiting.giveUpAll("CONNECTION_LOST", {}, ({ more: to }) => to === peer);
   }
 
-  /** Fails all calls that change nothing and did not go to the new leader. Their callers can then ask again. */
+  /** Fails all read-only calls that did not go to the new leader. Their callers can then retry. */
   leaderChanged(leader: MemberId | undefined): void {
     this.#waiting.giveUpAll("LEADER_CHANGED", {}, ({ more: to, changesNothing }) => changesNothing && to !== leader);
   }
@@ -143,8 +143,8 @@ export class PeerCalls {
       this.#serving -= 1;
     }
     if (this.#reply(from, call, kind, answer) || kind === ERROR) return;
-    // The answer could not be queued: too many bytes wait for that member, or the answer is larger than it accepts. A
-    // short error may still fit.
+    // The response could not be queued: too many bytes wait for that member, or the response is larger than it accepts.
+    // A short error may still fit.
     const refusal = new StoreError("TOO_MANY_REQUESTS", {
       outcome: outcomeWithoutAnswer(isQuestion, "answered"),
       message: `quorate: an answer of ${answer.length} bytes could not be sent to the member that requested it`,

@@ -24,7 +24,7 @@ export class PeerVersions {
   readonly #o: PeerVersionsOptions;
   readonly #versions = new Map<MemberId, number>();
   readonly #waitUntil: number;
-  /** A member that has not connected by now is down. It must not switch a newer form off for as long as it is down. */
+  /** A member that has not connected by now is down. It must not disable a newer format for as long as it is down. */
   #isSettled = false;
 
   constructor(options: PeerVersionsOptions) {
@@ -36,7 +36,7 @@ export class PeerVersions {
     this.#versions.set(peer, version);
   }
 
-  /** Whether all members read this version. Undefined if that is not known yet: call `settle` and ask again. */
+  /** Whether all members read this version. Undefined if that is not known yet: call `settle` and check again. */
   allRead(version: number): boolean | undefined {
     let isKnown = true;
     for (const { id } of this.#o.replica.machine.members()) {
@@ -47,7 +47,7 @@ export class PeerVersions {
     return isKnown ? true : undefined;
   }
 
-  /** Waits until `allRead` has an answer: for a leader, and at most until an election timeout after the start. */
+  /** Waits until `allRead` is defined: for a leader, and at most until an election timeout after the start. */
   async settle(version: number, deadline: number): Promise<void> {
     const { clock, replica } = this.#o;
     // Without a leader, this member may be in a network partition, and all the others may be older.

@@ -8,9 +8,9 @@ import { revokedLease } from "../state-machine/entry-codec.ts";
 
 export class Revokes {
   readonly #committedAt: (index: LogIndex) => Entry | undefined;
-  /** The entry that revokes each lease, in the order of the log. */
+  /** The entry that revokes each lease, in log order. */
   readonly #entries = new Map<LeaseId, LogIndex>();
-  /** The last entry that was searched for a revoke. A committed entry never changes, so one look is enough. */
+  /** The last entry that was searched for a revoke. A committed entry never changes, so one scan is enough. */
   #seen = 0;
 
   constructor(committedAt: (index: LogIndex) => Entry | undefined) {
@@ -31,7 +31,7 @@ export class Revokes {
       const at = (this.#seen + 1) as LogIndex;
       const entry = this.#committedAt(at);
       if (entry === undefined) return true;
-      // A revoke shares its entry with no other request (`mayShare`).
+      // A revoke is never batched with other requests (`mayShare`).
       const revoked = entry.kind === "normal" ? revokedLease(entry.data) : undefined;
       if (revoked === undefined) continue;
       this.#entries.delete(revoked);

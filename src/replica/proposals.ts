@@ -1,9 +1,9 @@
 /**
- * Commands that were proposed here, and whose callers wait for them.
+ * Pending proposals: commands that were proposed on this member, and whose callers wait for them.
  *
  *     add --> outbox --> Raft core --+--> entry 7 of term 3 in the log of this member, the leader --+--> applied
  *               ^            |       +--> forwarded to the leader of term 3 ------------------------+
- *               +-- parked <-+ refused for now, for example because there is no leader
+ *               +-- parked <-+ dropped for now, for example because there is no leader
  *
  * What the caller gets depends on where the proposal is:
  *
@@ -29,7 +29,7 @@ export interface Proposal {
   readonly ref: number;
   /** The bytes for the entry. */
   readonly data: Uint8Array;
-  /** The envelope that was decoded from `data`. So the caller may change its own objects. */
+  /** The envelope that was decoded from `data`. So the caller may mutate its own objects. */
   readonly envelope: Envelope;
   /** Set for a membership change. The entry then has the change, and the envelope is the change's context. */
   readonly change: ConfChange | undefined;
@@ -37,20 +37,23 @@ export interface Proposal {
   /** Only the leader of this term may propose the command. The command is never forwarded. */
   readonly onlyIn: Term | undefined;
   readonly caller: Waiter<Applied>;
-  /** The result or the error, once the proposal is over. */
+  /** The result or the error, once the proposal is settled. */
   end: Applied | StoreError | undefined;
-  /** Undefined while the Raft core lacks the proposal. If the caller gives up then, the command is never applied. */
+  /**
+   * Undefined while the Raft core does not have the proposal. If the caller gives up then, the command is never
+   * applied.
+   */
   group: Group | undefined;
 }
 
-/** Proposals that the Raft core got as one entry. A proposal that is offered again gets a new group. */
+/** A batch of proposals that the Raft core got as one entry. A proposal that is retried gets a new group. */
 export interface Group {
-  /** The number by which the Raft core reports on this group. */
+  /** The id by which the Raft core reports on this group. */
   readonly ref: number;
   readonly proposals: readonly Proposal[];
-  /** The term in which the group was forwarded to the leader. Undefined if this member leads. */
+  /** The term in which the group was forwarded to the leader. Undefined if this member is the leader. */
   readonly forwardedIn: Term | undefined;
-  /** The place of the group's entry in this member's log, if this member leads. */
+  /** The index and term of the group's entry, if this member is the leader and has appended it. */
   placed: EntryId | undefined;
   /** Callers that still wait. */
   waiting: number;
@@ -58,12 +61,12 @@ export interface Group {
 
 export class Proposals {
   readonly #byRef = new NumberMap<Proposal>();
-  /** Groups that the Raft core may still refuse. */
+  /** Groups that the Raft core may still drop. */
   readonly #groups = new NumberMap<Group>();
   readonly #byIndex = new NumberMap<Group>();
-  /** Proposals that were refused for a temporary reason, such as a missing leader. They are offered again. */
+  /** Proposals that were dropped for a temporary reason, such as a missing leader. They are retried. */
   #parked: Proposal[] = [];
-  /** Proposals that are over, but whose callers have no answer yet. */
+  /** Proposals that are settled, but whose callers are not notified yet. */
   #ended: Proposal[] = [];
   bytes: number = 0;
   nextRef: number;
@@ -102,7 +105,7 @@ export class Proposals {
     return proposal;
   }
 
-  /** Call this before the Raft core gets the proposals, because the core may refuse them at once. */
+  /** Call this before the Raft core gets the proposals, because the core may drop them at once. */
   handOver(proposals: readonly Proposal[], forwardedIn: Term | undefined): Group {
     const group = { ref: this.#nextGroup++, proposals, forwardedIn, placed: undefined, waiting: proposals.length };
     this.#groups.set(group.ref, group);
@@ -130,8 +133,8 @@ export class Proposals {
   };
 
   /**
-   * The core refused the group, so none of it will be applied (U3). If the reason is temporary, the proposals are
-   * offered again, so that callers do not notice an election.
+   * The core dropped the group, so none of it will be applied (U3). If the reason is temporary, the proposals are
+   * retried, so that callers do not notice an election.
    */
   dropped(ref: number, reason: DropReason): void {
     const group = this.#groups.get(ref);
@@ -205,7 +208,7 @@ export class Proposals {
   }
 
   /**
-   * A snapshot has replaced the log up to `index`. This member cannot tell whether the snapshot contains its proposals,
+   * A snapshot has replaced the log up to `index`. This member cannot know whether the snapshot contains its proposals,
    * so their outcome is unknown.
    */
   replaced(index: LogIndex, term: Term): void {
@@ -236,7 +239,7 @@ export class Proposals {
           : new StoreError("DEADLINE_EXCEEDED", { outcome: "rejected" }),
       );
     }
-    // There may be no leader for a long time. Proposals that nobody waits for must not pile up meanwhile.
+    // There may be no leader for a long time. Proposals without a waiting caller must not pile up meanwhile.
     if (this.#parked.length > 0) this.#parked = this.#parked.filter(({ ref }) => this.#byRef.get(ref) !== undefined);
   }
 
@@ -264,7 +267,7 @@ export class Proposals {
     this.#settle(proposal, error);
   }
 
-  /** Answers the callers together, after the current work, because messages and writes to the log are more urgent. */
+  /** Notifies the callers together in a microtask, because messages and WAL writes are more urgent. */
   #settle(proposal: Proposal, end: Applied | StoreError): void {
     this.#byRef.delete(proposal.ref);
     this.bytes -= proposal.data.length;

@@ -1,13 +1,13 @@
 /**
  * Linearizable reads. All reads that arrive together share one ReadIndex round. Then each read waits until this member
- * has applied everything up to the confirmed index that can change its answer (raft-notes section 9).
+ * has applied everything up to the confirmed index that can change its response (thesis 6.4; raft-notes section 9).
  */
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex } from "../base/ids.ts";
 import { firstRef } from "./request-ids.ts";
 
-/** Returns true if the entries up to `index` that are not applied yet cannot change the answer of this read. */
+/** Returns true if the entries up to `index` that are not applied yet cannot change the response of this read. */
 type Overtakes = (index: LogIndex) => boolean;
 
 interface WaitingRead {
@@ -21,9 +21,9 @@ interface Round {
   readonly askedAt: number;
 }
 
-/** The most reads that may wait. Further ones are refused. */
+/** The maximum number of waiting reads. Further ones are rejected. */
 const WAITERS_MAX = 100_000;
-/** The time after which a round is repeated, as in etcd (etcd-semantics 13.2). */
+/** The time after which a round is retried, as in etcd (etcd-semantics 13.2). */
 const RETRY_MS = 500;
 
 export class Reads {
@@ -33,21 +33,19 @@ export class Reads {
   /** Confirmed rounds that wait until this member has applied the entries up to their index. */
   #confirmed: { readonly index: LogIndex; readonly waiters: WaitingRead[] }[] = [];
   #nextRef: number;
-  /** The number of reads that wait. */
+  /** The number of waiting reads. */
   count: number = 0;
-  /** When the last round was refused. The next round waits for a new leader, or for `RETRY_MS`. */
+  /** When the last round was dropped. The next round waits for a new leader, or for `RETRY_MS`. */
   #refusedAt: number | undefined;
 
-  /**
-   * Each start of the member has its own numbers, so that an answer from before the start cannot confirm a new read.
-   */
+  /** Each start of the member has its own refs, so that a response from before the start cannot confirm a new read. */
   constructor(incarnation: number) {
     this.#nextRef = firstRef(incarnation);
   }
 
   /**
    * Resolves when a read at this member's current revision is linearizable. Rejects at once with `TOO_MANY_REQUESTS` if
-   * too many wait. With `overtakes`, the read does not wait for entries that cannot change its answer.
+   * too many wait. With `overtakes`, the read does not wait for entries that cannot change its response.
    */
   wait(deadline: number, overtakes?: Overtakes): Promise<void> {
     if (this.count >= WAITERS_MAX) return Promise.reject(new StoreError("TOO_MANY_REQUESTS"));
@@ -58,8 +56,8 @@ export class Reads {
   }
 
   /**
-   * Puts all waiting reads into one round. Returns the round's number for the core, or `undefined` if no round may
-   * begin now.
+   * Puts all queued reads into one round. Returns the round's ref for the core, or `undefined` if no round may begin
+   * now.
    */
   begin(now: number): number | undefined {
     if (this.queued.length === 0 || (this.#refusedAt !== undefined && now - this.#refusedAt < RETRY_MS))

@@ -1,6 +1,6 @@
 /**
- * Gives the disk space of dropped records back: after many bytes were dropped, and when the database is much larger
- * than its records.
+ * Space reclamation (defragmentation): frees the disk space of dropped records. It runs after many bytes were dropped,
+ * and when the database is much larger than its records.
  */
 import type { Logger } from "../platform/log.ts";
 import { isWasteful } from "../storage/reclaim.ts";
@@ -8,7 +8,7 @@ import type { StateBackend } from "../storage/state-backend.ts";
 
 /** After this many dropped bytes, a run begins without a measurement of the database. */
 const MANY_BYTES = 32 << 20;
-/** If a run did not help enough, the next measurements are ignored: at most this many, for some minutes. */
+/** Backoff: if a run did not help enough, the next measurements are ignored: at most this many, for some minutes. */
 const IGNORED_MAX = 64;
 
 export class SpaceKeeper {
@@ -42,7 +42,7 @@ export class SpaceKeeper {
     else void this.#reclaim();
   }
 
-  /** A run under way may have missed the records that were dropped last. So wait for it, and then run again. */
+  /** A run in progress may have missed the records that were dropped last. So wait for it, and then run again. */
   async reclaim(): Promise<void> {
     await this.#running;
     await this.#run();
@@ -54,7 +54,7 @@ export class SpaceKeeper {
     this.#ignoreNext = Math.min(IGNORED_MAX, 2 * this.#ignoreNext + 1);
   }
 
-  /** Starts a run, or joins the one under way. Resolves with false if it did not finish. */
+  /** Starts a run, or joins the one in progress. Resolves with false if it did not finish. */
   #run(): Promise<boolean> {
     this.#running ??= this.#attempt().finally(() => {
       this.#running = undefined;
@@ -67,7 +67,7 @@ export class SpaceKeeper {
     try {
       return await this.#state().reclaim();
     } catch (error) {
-      // Go on. If the disk is broken, the next write to the log fails too, and ends the member.
+      // Continue. If the disk is broken, the next WAL write fails too, and stops the member.
       if (!this.#stopped)
         this.#log.warn({ error: String(error) }, "could not give back the space of dropped revisions");
       return false;

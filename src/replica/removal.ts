@@ -1,10 +1,11 @@
 /**
- * How a removed member ends. It keeps running while the others may need it:
- * - It votes until a joint configuration is over, and leads until the others know of its removal (M8).
- * - In a cluster of two, only the removed member can tell the other one of the removal, and give it the vote that it
+ * Member removal: when a removed member shuts down. It keeps running while the others may need it:
+ * - It votes until the cluster has left a joint configuration, and leads until the others know of its removal
+ *   (thesis 4.2.2; M8).
+ * - In a cluster of two, only the removed member can notify the other one of the removal, and give it the vote that it
  *   needs to lead (M14).
  *
- * There is no time limit, because the removed member may hold the last copy of the data. It logs what it waits for, and
+ * There is no timeout, because the removed member may hold the last copy of the data. It logs what it waits for, and
  * clients can still take a snapshot of its state.
  */
 import { StoreError } from "../base/errors.ts";
@@ -35,10 +36,10 @@ export class Departure {
   readonly #o: DepartureOptions;
   /**
    * How this member learned of its removal. "applied": it applied the change from its log. "informed": another member
-   * said so. Then the others know of the removal, and this member can end.
+   * reported it. Then the others know of the removal, and this member can shut down.
    */
   #removed: "no" | "applied" | "informed" = "no";
-  /** Refuse all callers: this member is removed, and runs only because the others need it, or ends soon. */
+  /** Reject all callers: this member is removed, and runs only because the others need it, or shuts down soon. */
   waits: boolean = false;
   #remindsAt = 0;
 
@@ -53,13 +54,13 @@ export class Departure {
   }
 
   /**
-   * Call this when this member has applied its removal, or when another member says that it was removed. A member that
-   * was down at its removal never gets the entry, because the leader sends it no more entries.
+   * Call this when this member has applied its removal, or when another member reports that it was removed. A member
+   * that was down at its removal never gets the entry, because the leader sends it no more entries.
    */
   removed(by: "applied" | "informed"): void {
     const before = this.#removed;
     if (before !== "informed") this.#removed = by;
-    // It never gets the entry of its removal, so its data may be weeks old.
+    // This member never gets the entry of its removal, so its data may be weeks old.
     if (before === "no" && by === "informed") this.waits = true;
     if (before === "no") this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#leave());
   }

@@ -1,6 +1,7 @@
 /**
- * The replicated log of one member. Callers propose commands, wait until a read is linearizable, and read the machine.
- * The other parts of the member (`Part`) follow the log, and get events in the order of their list.
+ * The replica: the replicated log of one member. Callers propose commands, wait until a read is linearizable, and read
+ * the state machine. The other components of the member observe the log (`Part`), and get events in the order of their
+ * list.
  */
 
 import { InvariantError } from "../base/assert.ts";
@@ -56,15 +57,15 @@ import { SpaceKeeper } from "./reclaimer.ts";
 import { Departure } from "./removal.ts";
 import { SecondClusterGuard } from "./second-cluster.ts";
 
-/** etcd refuses new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
+/** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
-/** Only one of this many commands is timed, because reading the clock costs time. */
+/** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const MEASURED_EVERY = 4;
 
 export interface ProposeOptions {
-  /** Makes the configuration change that carries the command as its context. */
+  /** Builds the configuration change that carries the command as its context. */
   readonly change?: ((data: Uint8Array) => ConfChange) | undefined;
-  /** Propose only if this member leads this term. Otherwise reject with `NOT_LEADER`. */
+  /** Propose only if this member is the leader of this term. Otherwise reject with `NOT_LEADER`. */
   readonly onlyIn?: Term | undefined;
   readonly operation?: OperationId | undefined;
   /** The command as bytes, if a client has sent it in this form. */
@@ -72,24 +73,24 @@ export interface ProposeOptions {
 }
 
 export interface SubmitOptions extends ProposeOptions {
-  /** The user whose permissions count: a user's number, `NOBODY` or `THE_MEMBER`. */
+  /** The user whose permissions apply: a user's number, `NOBODY` or `THE_MEMBER`. */
   readonly user: number;
 }
 
 type CheckedReplicaOptions = ReplicaOptions & typeof REPLICA_DEFAULTS;
 
-/** Answers a request of another member, or rejects. */
+/** Handles a request of another member, or rejects. */
 type Serve = (request: Request, deadline: number) => Promise<Result>;
 
 export class Replica {
   readonly id: MemberId;
   /**
    * The id by which the members recognise each other. They need it before the log exists, so it is the same if the
-   * cluster begins again with the same settings.
+   * cluster bootstraps again with the same settings.
    */
   readonly peerClusterId: ClusterId;
   readonly incarnation: number;
-  /** Resolves when the member has ended: with the error that ended it, or `undefined` after `close`. */
+  /** Resolves when the member has stopped: with the error that stopped it, or `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
   readonly peerVersions: PeerVersions;
 
@@ -216,12 +217,12 @@ export class Replica {
     });
   }
 
-  /** A snapshot replaces this object, so do not keep it for a later turn. */
+  /** A snapshot replaces this object, so do not keep it across iterations of the event loop. */
   get machine(): Machine {
     return this.#applier.machine;
   }
 
-  /** Resolves when this member knows that the cluster has begun. Undefined if it has. */
+  /** Resolves when this member knows that the cluster is bootstrapped. Undefined if it already knows. */
   get begun(): Promise<void> | undefined {
     return this.machine.clusterId === NO_CLUSTER ? this.#begun.promise : undefined;
   }
@@ -239,7 +240,7 @@ export class Replica {
     return learners.includes(this.id) || learnersNext.includes(this.id);
   }
 
-  /** False from the moment in which the member begins to close. */
+  /** False as soon as the member begins to close. */
   get isRunning(): boolean {
     return this.#phase === "running";
   }
@@ -249,7 +250,7 @@ export class Replica {
     return this.#phase === "ended";
   }
 
-  /** For how many milliseconds the oldest committed entry has waited to be applied. */
+  /** How many milliseconds the oldest committed entry has waited to be applied. */
   get applyLagMs(): number {
     return this.#applier.lagMs;
   }
@@ -286,7 +287,7 @@ export class Replica {
     return this.#state.sizeBytes();
   }
 
-  /** Bytes of state and log on disk. If the state takes far too many, this also starts to free space. */
+  /** Bytes of the state and the WAL on disk. If the state takes far too many, this also starts to reclaim space. */
   async measure(): Promise<{ readonly state: number; readonly wal: number }> {
     const [state, wal] = await Promise.all([this.stateBytes(), this.#dir.wal.sizeBytes()]);
     this.#space.measured(state);
@@ -294,8 +295,8 @@ export class Replica {
   }
 
   /**
-   * Throws `STOPPED` once the member closes. Throws `MEMBER_REMOVED` if the member was removed and runs on only because
-   * the others need it. `evenIfRemoved` allows the request in that case.
+   * Throws `STOPPED` once the member closes. Throws `MEMBER_REMOVED` if the member was removed and keeps running only
+   * because the others need it. `evenIfRemoved` allows the request in that case.
    */
   requireRunning(evenIfRemoved: boolean = false): void {
     if (this.#phase !== "running") throw new StoreError("STOPPED");
@@ -303,8 +304,8 @@ export class Replica {
   }
 
   /**
-   * Proposes a command, in the member's own name unless `user` is given. Resolves when this member has applied it, even
-   * if the machine refused it. Rejects at the deadline, or when the command is lost: `outcome` says whether it may
+   * Proposes a command, as the system user unless `user` is given. Resolves when this member has applied it, even if
+   * the state machine rejected it. Rejects at the deadline, or when the command is lost: `outcome` says whether it may
    * still be applied.
    */
   propose(command: Command, deadline: number, options: ProposeOptions & Partial<SubmitOptions> = {}): Promise<Applied> {
@@ -312,7 +313,7 @@ export class Replica {
     return new Promise((resolve, reject) => this.submit(command, deadline, { resolve, reject }, own));
   }
 
-  /** Like `propose`, for a caller that needs no promise. Throws if the command is refused at once. */
+  /** Like `propose`, for a caller that needs no promise. Throws if the command is rejected at once. */
   submit(
     command: Command,
     deadline: number,
@@ -320,7 +321,7 @@ export class Replica {
     { operation, change, onlyIn, encoded, user }: SubmitOptions,
   ): void {
     const { maxRequestBytes, maxPendingProposals, maxPendingBytes } = this.#options;
-    // etcd's order: the backlog before the size.
+    // etcd's order: check the backlog before the size.
     if (this.#applier.backlog > APPLY_BACKLOG_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     const envelope: Envelope = {
       proposer: this.id,
@@ -343,7 +344,7 @@ export class Replica {
     this.#driver.propose(this.#proposals.add(sealed, deadline, waiter, { change: change?.(data), onlyIn }));
   }
 
-  /** Proposes a change of the members. Unlike `propose`, this also rejects if the machine refuses the change. */
+  /** Proposes a membership change. Unlike `propose`, this also rejects if the state machine rejects the change. */
   async changeMembers(
     command: MembershipCommand,
     steps: ConfChange["steps"],
@@ -362,8 +363,9 @@ export class Replica {
   }
 
   /**
-   * Resolves when a read of the machine is linearizable. Rejects with `TIMEOUT` at the deadline. With `lease`, the
-   * caller may only read whether this lease exists. The read then does not wait for entries that cannot end the lease.
+   * Resolves when a read of the state machine is linearizable. Rejects with `TIMEOUT` at the deadline. With `lease`,
+   * the caller may only read whether this lease exists. The read then does not wait for entries that cannot revoke the
+   * lease.
    */
   linearizable(deadline: number, lease?: LeaseId): Promise<void> {
     const mayEnd = (one: LeaseId, index: LogIndex): boolean =>
@@ -373,12 +375,14 @@ export class Replica {
     return waiting;
   }
 
-  /** Calls back between two entries. In the middle of an entry, the machine would show only some of its changes. */
+  /**
+   * Calls back between two entries. In the middle of an entry, the state machine would show only some of its changes.
+   */
   atBoundary(callback: () => void): void {
     this.#applier.atBoundary(callback);
   }
 
-  /** See `PeerCalls.call` for the errors. */
+  /** Sends a request to another member. See `PeerCalls.call` for the errors. */
   ask<Q extends Request>(member: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
     return this.#calls.call(member, request, deadline);
   }
@@ -388,27 +392,27 @@ export class Replica {
     return this.#mesh?.connectedSince(member);
   }
 
-  /** Returns false if this member does not lead, or if `to` is no voter. */
+  /** Starts a leadership transfer. Returns false if this member is not the leader, or if `to` is not a voter. */
   transferLeader(to: MemberId): boolean {
     const isBegun = this.#raft.transferLeader(to);
     if (isBegun) this.#driver.poke();
     return isBegun;
   }
 
-  /** Drops compacted revisions. Resolves with false if the member stops before all are gone. */
+  /** Removes compacted revisions. Resolves with false if the member stops before all are gone. */
   compacted(): Promise<boolean> {
     return this.#compaction.run();
   }
 
-  /** Reads many revisions into memory at once, beginning with this one. Returns how many. */
+  /** Prefetches many revisions into memory, beginning with this one. Returns how many. */
   readAhead(main: number, sub: number): Promise<number> {
     return this.#state.readAhead(main, sub).catch(() => 0);
   }
 
   /** A point-in-time copy of the state, with everything that this member has applied by now. */
   async snapshot(): Promise<StateSnapshot> {
-    // If an entry is half applied, callers may already have answers to its first requests. The snapshot must
-    // include these requests, so wait for the end of the entry.
+    // If an entry is half applied, callers may already have responses to its first requests. The snapshot must include
+    // these requests, so wait for the end of the entry.
     await new Promise<void>((resolve) => this.atBoundary(resolve));
     const { index } = this.machine.applied;
     await this.#flush();
@@ -416,9 +420,9 @@ export class Replica {
     return this.#state.snapshot();
   }
 
-  /** Frees the disk space of dropped revisions. Throws `UNAVAILABLE` while the member installs a snapshot. */
+  /** Reclaims the disk space of compacted revisions. Throws `UNAVAILABLE` while the member installs a snapshot. */
   async reclaim(): Promise<void> {
-    // Each flush empties only one segment of long values, so repeat it.
+    // Each flush empties only one segment of the value log, so loop.
     do {
       await this.#flush();
       // A paused flusher returns at once. The loop would never yield, and the installation could never finish.
@@ -432,14 +436,14 @@ export class Replica {
     try {
       await this.#flusher.flush();
     } catch (error) {
-      // Nobody knows what has reached the disk, so the member must stop.
+      // It is unknown what has reached the disk, so the member must stop.
       this.fail(error);
       throw error;
     }
     if (!this.isRunning) throw new StoreError("STOPPED");
   }
 
-  /** `serve` answers the requests of other members. */
+  /** `serve` handles the requests of other members. */
   async start(parts: readonly Part[], serve: Serve): Promise<void> {
     this.#parts = parts;
     this.#serve = serve;
@@ -455,7 +459,7 @@ export class Replica {
     if (voters.length === 1 && voters[0] === this.id) {
       this.#raft.campaign();
       this.#driver.poke();
-      // The first caller already gets the cluster's id. A member alone needs only milliseconds for it.
+      // Wait, so that the first caller already gets the cluster id. A single member bootstraps in milliseconds.
       await Promise.race([this.begun, this.stopped]);
       if (this.#mesh !== undefined && this.isRunning) await this.#secondCluster.listenIfStoppedBefore();
     }
@@ -463,8 +467,8 @@ export class Replica {
   }
 
   /**
-   * Hands leadership to another voter, or to one of `candidates`. Resolves when this member no longer leads, or after
-   * two election timeouts.
+   * Transfers the leadership to another voter, or to one of `candidates` (thesis 3.10). Resolves when this member is no
+   * longer the leader, or after two election timeouts.
    */
   async handOver(candidates?: readonly MemberId[]): Promise<void> {
     if (this.soft.role !== "leader") return;
@@ -475,7 +479,7 @@ export class Replica {
     await this.#until(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
   }
 
-  /** Accepts nothing new. Resolves when everything under way is answered, or after an election timeout. */
+  /** Accepts no new requests. Resolves when all requests in flight have a response, or after an election timeout. */
   async drain(): Promise<void> {
     this.#phase = "closing";
     const isIdle = (): boolean => this.#proposals.count === 0 && this.#reads.count === 0;
@@ -496,7 +500,7 @@ export class Replica {
     this.#end(undefined);
   }
 
-  /** For the simulator: ends at once, like a killed process. */
+  /** For the simulator: stops at once, like a killed process. */
   kill(): void {
     if (this.isOver) return;
     this.#phase = "ended";
@@ -505,13 +509,16 @@ export class Replica {
     this.#end(undefined);
   }
 
-  /** Ends the member because a quorum has other keys. It does not start again with this directory. */
+  /**
+   * Stops the member because its keys have diverged from those of a quorum. It does not start again with this data
+   * directory.
+   */
   async outvoted(): Promise<void> {
     await this.#world.disk.makeDirectory(OTHER_DATA).catch(() => {});
     this.fail(otherData());
   }
 
-  /** A failed write or a broken invariant ends the member, never the embedding process. */
+  /** A failed write or a violated invariant stops the member, never the embedding process. */
   fail(reason: unknown): void {
     if (this.isOver) return;
     this.#phase = "ended";
@@ -538,7 +545,7 @@ export class Replica {
     void this.#catchUp.close();
   }
 
-  /** Goes on even if closing one part fails. */
+  /** Continues even if closing one component fails. */
   async #release(): Promise<void> {
     // `#dir` closes the state that it was opened with. If a snapshot has replaced that state, the new one must be
     // closed here.
@@ -547,7 +554,7 @@ export class Replica {
     const ends = [
       ...(await Promise.allSettled([...parts, this.#mesh?.close(), this.#catchUp.close()])),
       ...(await Promise.allSettled(states.map((state) => state?.close()))),
-      // Releases the lock of the directory, so it comes last.
+      // Releases the lock on the data directory, so it comes last.
       ...(await Promise.allSettled([this.#dir.close()])),
     ];
     for (const end of ends) {
@@ -572,12 +579,11 @@ export class Replica {
     const { role, term, leader } = soft;
     this.#world.log.info({ role, term, leader: leader === undefined ? undefined : formatId(leader) }, "role");
     for (const part of this.#parts) part.led?.(soft);
-    // Calls to the old leader fail now, and their callers repeat them. So the parts had to learn of the new leader
-    // first.
+    // Calls to the old leader fail now, and their callers retry. So the observers had to learn of the new leader first.
     this.#calls.leaderChanged(leader);
   }
 
-  /** The log's record of a received snapshot is durable. Switches to the snapshot's state at once. */
+  /** The WAL record of a received snapshot is durable. Switches to the snapshot's state at once. */
   #replaced(index: LogIndex): void {
     const { state, machine } = this.#catchUp.take();
     const { disk, log } = this.#world;
@@ -586,8 +592,8 @@ export class Replica {
     state.replaces(old);
     this.#membership.replaced(state);
     this.#applier.replace(machine);
-    // Tell the parts of the new state before the waiting callers get their answers, because these callers may read at
-    // once.
+    // Notify the observers of the new state before the waiting callers get their responses, because these callers may
+    // read at once.
     for (const part of this.#parts) part.replaced?.(machine);
     this.#flusher.resume(state);
     this.#proposals.replaced(index, machine.applied.term);
@@ -620,7 +626,8 @@ export class Replica {
         heartbeatTicks: Math.max(1, Math.round(heartbeatMs / tickMs)),
         maxMessageBytes: 1 << 20,
         inflightCountMax: 256,
-        // The mesh takes more than this (`BULK_BYTES_MAX`), so that it never refuses a message of Raft's window.
+        // The mesh accepts more than this (`BULK_BYTES_MAX`), so that it never rejects a message of Raft's in-flight
+        // window.
         inflightBytesMax: 4 << 20,
         uncommittedBytesMax: 64 << 20,
         applyBytesMax: 16 << 20,
@@ -629,7 +636,7 @@ export class Replica {
         openingData: () => (this.machine.clusterId === NO_CLUSTER ? this.#beginning() : EMPTY),
       },
       {
-        // The log may not have recorded the last commit index yet, but everything that was applied is committed (W8).
+        // The WAL may not have recorded the last commit index yet, but everything that was applied is committed (W8).
         hardState: { ...hardState, commit: logIndex(Math.max(hardState.commit, applied)) },
         base,
         entries,
@@ -639,7 +646,10 @@ export class Replica {
     );
   }
 
-  /** The data of the log's first entry. Another leader may have written one too: the first that is committed counts. */
+  /**
+   * The data of the log's first entry, which bootstraps the cluster. Another leader may have written one too: the first
+   * that is committed wins.
+   */
   #beginning(): Uint8Array {
     const founders = this.machine.members();
     // A single founder has no other list to agree with.
@@ -661,21 +671,21 @@ export class Replica {
         // First the Raft core: from here on, it must count votes by the new configuration.
         if (entry.kind === "confChange") this.#membership.applied(entry, change);
         else if (applied.envelope?.command.kind === "clusterBegin") this.#membership.follow();
-        // Then the caller who waits for this request.
+        // Then the caller that waits for this request.
         this.#proposals.applied(applied);
-        // Then the callers whose entries a newer term has replaced.
+        // Then the callers whose entries a newer term has overwritten.
         const isNewTerm = applied.isLast && entry.term > this.#lastAppliedTerm;
         if (isNewTerm) {
           if (this.begun === undefined) this.#begun.resolve();
           this.#lastAppliedTerm = entry.term;
           this.#proposals.newTermApplied(entry.term);
         }
-        // The other parts may react with new proposals, so they come after all waiting callers.
+        // The observers may react with new proposals, so they come after all waiting callers.
         if (isNewTerm) for (const part of this.#parts) part.termApplied?.();
         for (const part of this.#parts) part.applied?.(applied);
-        // Only now may a flush begin, because it must include the parts' writes.
+        // Only now may a flush begin, because it must include the observers' writes.
         if (applied.isLast) this.#flusher.entryApplied(entry.index, applied.position + 1, entry.data.length + 24);
-        // Nobody waits for this, so it comes last.
+        // No caller waits for this, so it comes last.
         if (applied.envelope?.command.kind === "compact" && applied.outcome.ok) void this.#compaction.run();
       },
       onTurn: (index) => {
@@ -818,7 +828,7 @@ class TimedWaiter implements Waiter<Applied> {
   }
 }
 
-/** The error that the member's owner sees. */
+/** Converts a failure into the error that the member's owner sees. */
 function nameOf(cause: unknown): StoreError {
   if (StoreError.is(cause)) return cause;
   const why = messageOf(cause);

@@ -1,6 +1,7 @@
 /**
- * Makes the data directory for a member of a new cluster from a snapshot file: keys with their revisions, users, and
- * leases with their whole TTL. Every member of the new cluster must be made from the same file with the same options.
+ * Restore from a backup. Creates the data directory for a member of a new cluster from a snapshot file: keys with their
+ * revisions, users, and leases with their full TTL. Every member of the new cluster must be restored from the same file
+ * with the same options.
  */
 import { badConfig, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
@@ -28,12 +29,12 @@ import { CONF_KEY } from "./loading.ts";
 import type { Bootstrap } from "./options.ts";
 
 /**
- * How far the revision jumps. The old cluster may have gone on after the snapshot, and clients may know its later
- * revisions. The new cluster must not use these for other data. So the jump is longer than anything a cluster writes
+ * The default revision bump. The old cluster may have continued after the snapshot, and clients may know its later
+ * revisions. The new cluster must not reuse these for other data. So the bump is larger than anything a cluster writes
  * between two backups.
  */
 export const BUMP_REVISION = 1_000_000_000;
-/** The longest jump. It leaves enough safe integers for the revisions of the new cluster. */
+/** The maximum bump. It leaves enough safe integers for the revisions of the new cluster. */
 const BUMP_MAX = 2 ** 52;
 
 export interface RestoreOptions {
@@ -46,10 +47,10 @@ export interface RestoreOptions {
   readonly bumpRevision?: number | undefined;
   /**
    * Marks everything below the new revision as compacted, so that readers and watchers of the old cluster get an error.
-   * It must be true if the revision jumps, and false if it does not. This is also the default.
+   * It must be true if the revision is bumped, and false if it is not. This is also the default.
    */
   readonly markCompacted?: boolean | undefined;
-  /** Leaves users and roles out, so that everybody may do everything. Use it when the password of `root` is lost. */
+  /** Omits users and roles, so that authentication is disabled. Use it when the password of `root` is lost. */
   readonly withoutUsers?: boolean | undefined;
 }
 
@@ -108,7 +109,7 @@ export async function restoreDataDir(
       identity: { memberId: initial.memberId, clusterId, incarnation: 0 },
       conf: initial.conf,
       base: initial.base,
-      // The other members also begin with the restored keys, so record that they have data. If one of them comes back
+      // The other members also start with the restored keys, so record that they have data. If one of them comes back
       // without data, it must not count as new.
       noted: initial.conf.voters.filter((id) => id !== initial.memberId),
       records: recordsOf(world, source(), snapshot, bumpRevision, options.withoutUsers === true),
@@ -125,7 +126,7 @@ export async function restoreDataDir(
   return restored;
 }
 
-/** A new ext4 file system has this folder, which only root may delete. */
+/** A new ext4 file system has this directory, which only root may delete. */
 const OF_NEW_VOLUME = "lost+found";
 
 /** Throws `DATA_DIR_NOT_EMPTY` if the directory has more than the leftovers of an interrupted attempt. */
@@ -181,7 +182,7 @@ async function* recordsOf(
   const revision = found.revision + bumpRevision;
   const compactRevision = bumpRevision > 0 ? revision : found.compactRevision;
   // All members must be restored with the same `bumpRevision`. If they were not, their state hashes now differ, and the
-  // difference is noticed.
+  // mismatch is detected.
   const hash = new StateHash(found.hashA, found.hashB);
   hash.number(revision);
   hash.number(compactRevision);
@@ -203,7 +204,7 @@ function keptOf(key: Uint8Array, payload: Uint8Array, withoutUsers: boolean): Ui
     case KEY_SPACE.users:
       return withoutUsers ? undefined : payload;
     case KEY_SPACE.lease: {
-      // Nobody could renew the lease after the snapshot was made, so it gets its whole TTL again.
+      // The lease could not be renewed after the snapshot was taken, so it gets its full TTL again.
       const { grantedTtl, owner } = decodeLease(key, payload);
       // With `withoutUsers`, a new user will get the number of an old one. So remove the owner, or the lease would
       // belong to the new user.

@@ -1,7 +1,8 @@
 /**
- * A cluster may have grown from one member. If that member loses its data, it knows no other member to ask, and begins a
- * second cluster: then one lock can have two holders. But the members of its old cluster still dial its address. So a
- * lone member stops when a peer with data dials it for another cluster, and has proved that it knows the secret.
+ * Split-brain protection for a cluster that has grown from one member. If that member loses its data, it knows no peer
+ * to check with, and bootstraps a second cluster: then one lock can have two holders. But the members of its old
+ * cluster still dial its address. So a lone member stops when a peer with data dials it for another cluster, and has
+ * proved that it knows the secret.
  */
 import { StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
@@ -12,7 +13,7 @@ import type { SoftState } from "../raft/ready.ts";
 import type { Machine } from "../state-machine/state-machine.ts";
 import type { Peer } from "../transport/handshake.ts";
 
-/** The name of a directory in the data directory. It exists if the member has stopped for this reason. */
+/** The name of a marker directory in the data directory. It exists if the member has stopped for this reason. */
 const MARK = "second-cluster";
 /** Long enough for a peer to dial each of two addresses. */
 const LISTEN_MS = 10_000;
@@ -48,12 +49,12 @@ export class SecondClusterGuard {
   }
 
   /**
-   * An authenticated peer has dialled, and is no member. Its cluster has another id, or this member runs on a copy of
-   * its data from before the peer was added.
+   * An authenticated peer has dialled, and is not a member. Its cluster has another id, or this member runs on a copy
+   * of its data from before the peer was added.
    */
   dialled({ id, incarnation }: Peer): void {
     const { name, disk, replica } = this.#o;
-    // A peer without data serves nobody. Its options may just have a wrong address.
+    // A peer without data serves no clients. Its options may just have a wrong address.
     if (incarnation === 0 || !this.isAlone || replica.machine.removedMembers.has(id)) return;
     if (this.#isStopping || !replica.isRunning) return;
     this.#isStopping = true;

@@ -1,7 +1,7 @@
 /**
- * Streams the last flushed state to a follower, over a connection of its own. The receiver acknowledges each chunk,
- * builds the new state beside its old one, and switches with one record in its log (design section 5). After a crash,
- * the receiver has either the old state or the new one.
+ * Snapshot transfer: streams the last flushed state to a follower, over a dedicated connection (thesis 5.1). The
+ * receiver acknowledges each chunk, builds the new state beside its old one, and switches with one WAL record (design
+ * section 5). After a crash, the receiver has either the old state or the new one.
  */
 
 import { isError, StoreError } from "../base/errors.ts";
@@ -20,14 +20,16 @@ import type { PeerMesh } from "../transport/peers.ts";
 import { decodeSnapshotHeader, encodeSnapshotHeader } from "./hello.ts";
 import { machineLoader } from "./loading.ts";
 
-/** The most chunks of 64 KiB under way, so that the receiver has the next one while it writes. */
+/** The maximum number of 64 KiB chunks in flight, so that the receiver has the next one while it writes. */
 const WINDOW = 32;
 const FRAME = { header: 0, chunk: 1, end: 2 } as const;
-/** The receiver's answer when it has handled a frame. */
+/** The receiver's acknowledgement of a frame. */
 const DONE = Uint8Array.of(0);
-/** The receiver's answer while it still works on a frame. */
+/** The receiver's keep-alive while it still works on a frame. */
 const WORKING = Uint8Array.of(1);
-/** A busy receiver sends `WORKING` this many times in `stallMs`. The sender gives up after `stallMs` without a word. */
+/**
+ * A busy receiver sends `WORKING` this many times in `stallMs`. The sender times out after `stallMs` without a frame.
+ */
 const WORDS = 4;
 
 function framed(kind: number, bytes: Uint8Array): Uint8Array {
@@ -51,7 +53,7 @@ class Sending {
   readonly session: number;
   readonly state: StateSnapshot;
   isAborted = false;
-  /** Ends the wait for the receiver's next answer. */
+  /** Wakes the wait for the receiver's next response. */
   wake: () => void = () => {};
 
   constructor(session: number, state: StateSnapshot) {
@@ -72,7 +74,7 @@ export class SnapshotSender {
   readonly #stallMs: number;
   readonly #host: SenderHost;
   readonly #sessions = new Map<MemberId, Sending>();
-  /** The last error of each member. The leader tries again ten times a second, which must not fill the log. */
+  /** The last error of each member. The leader retries ten times a second, which must not flood the log output. */
   readonly #failures = new Map<MemberId, string>();
   sent = 0;
 
@@ -129,7 +131,7 @@ export class SnapshotSender {
     const { session, state } = sending;
     const conf = await this.#host.confOf(state);
     if (sending.isAborted) return "aborted";
-    // The member was added after the last flush, and would ignore this snapshot (N8). The leader tries again ten times a
+    // The member was added after the last flush, and would ignore this snapshot (N8). The leader retries ten times a
     // second.
     if (!isMember(conf, to)) return "failed";
     this.#log.info({ to, session, index: state.index }, "sending a snapshot");
@@ -144,7 +146,7 @@ export class SnapshotSender {
       finished = reason;
       sending.wake();
     };
-    /** Waits for the next answer. A receiver that says nothing for `stallMs` has failed. */
+    /** Waits for the next response. A receiver that is silent for `stallMs` has failed. */
     const progress = (): Promise<void> =>
       new Promise((resolve, reject) => {
         const timer = patience(this.#clock, this.#stallMs, () => reject(new StoreError("TIMEOUT")));
@@ -170,8 +172,7 @@ export class SnapshotSender {
       }
       connection.send(framed(FRAME.end, new Uint8Array(0)));
       sent += 1;
-      // With the last acknowledgement, the receiver says that the state is on its disk, and that its Raft core knows of
-      // it.
+      // The last acknowledgement means that the state is on the receiver's disk, and that its Raft core knows of it.
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();
       if (sending.isAborted) return "aborted";
       return acknowledged >= sent ? "ok" : "failed";
@@ -188,8 +189,8 @@ export interface ReceiverHost {
   readonly applied: () => LogIndex;
   readonly contact: (from: MemberId) => void;
   /**
-   * The whole snapshot is on disk, beside the old state, and `loader` has seen every record. Build the machine, then
-   * tell the Raft core.
+   * The whole snapshot is on disk, beside the old state, and `loader` has seen every record. Build the state machine,
+   * then notify the Raft core.
    */
   readonly arrived: (
     from: MemberId,
@@ -206,14 +207,14 @@ export class SnapshotReception {
   #current: Arrival | undefined;
   #closed = false;
 
-  /** A sender that says nothing for `stallMs` has failed. */
+  /** A sender that is silent for `stallMs` has failed. */
   constructor(world: World, stallMs: number, host: ReceiverHost) {
     this.#world = world;
     this.#stallMs = stallMs;
     this.#host = host;
   }
 
-  /** Resolves when an incomplete snapshot is deleted. Safe to call twice. */
+  /** Resolves when an incomplete snapshot is deleted. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true;
     await this.#current?.cancel();
@@ -221,7 +222,7 @@ export class SnapshotReception {
 
   accept(from: MemberId, connection: Connection): void {
     if (this.#closed || this.#current !== undefined || this.#host.installing()) {
-      // Accept one snapshot at a time (N13). The leader tries again later.
+      // Accept one snapshot at a time (N13). The leader retries later.
       connection.close("busy");
       return;
     }
@@ -231,7 +232,7 @@ export class SnapshotReception {
   }
 }
 
-/** One snapshot that arrives. Its frames are handled one at a time. */
+/** One incoming snapshot. Its frames are handled one at a time. */
 class Arrival {
   readonly #world: World;
   readonly #stallMs: number;
@@ -242,7 +243,7 @@ class Arrival {
   readonly #loader: MachineLoader;
   #message: InstallSnapshot | undefined;
   #receiver: SnapshotReceiver | undefined;
-  /** Frames that have come and are not handled yet. */
+  /** Frames that have arrived and are not handled yet. */
   #frames = 0;
   #work: Promise<void> = Promise.resolve();
   #timer: Timer | undefined;
@@ -295,10 +296,7 @@ class Arrival {
       });
   }
 
-  /**
-   * While frames are being handled, tells the sender that this member is working. Otherwise waits `stallMs` for the
-   * next one.
-   */
+  /** While frames are being handled, sends keep-alives to the sender. Otherwise waits `stallMs` for the next frame. */
   #watch(): void {
     this.#timer?.cancel();
     if (this.#isCancelled) return;
@@ -313,7 +311,7 @@ class Arrival {
     });
   }
 
-  /** Ends the stream after the frames that have already arrived. */
+  /** Closes the stream after the frames that have already arrived. */
   #end(reason: string): Promise<void> {
     this.#work = this.#work.then(() => this.#finish(reason));
     return this.#work;
@@ -335,7 +333,8 @@ class Arrival {
     if (kind === FRAME.header && this.#message === undefined) await this.#begin(bytes);
     else if (kind === FRAME.chunk && this.#receiver !== undefined) {
       await this.#receiver.chunk(bytes);
-      // A chunk may hold a thousand records, and many chunks may wait. So let other work run between two chunks.
+      // A chunk may hold a thousand records, and many chunks may be queued. So yield to the event loop between two
+      // chunks.
       await new Promise<void>((resolve) => this.#world.clock.defer(resolve));
     } else if (kind === FRAME.end && this.#receiver !== undefined && this.#message !== undefined) {
       const state = await this.#receiver.finish();

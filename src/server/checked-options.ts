@@ -8,12 +8,12 @@ export type CheckedOptions = ServerOptions & typeof DEFAULTS;
 
 const OPTIONS = object(SERVER_FIELDS);
 
-/** Adds the defaults. Throws `BAD_CONFIG`. */
+/** Validates the options and adds the defaults. Throws `BAD_CONFIG`. */
 export function checkedOptions(given: ServerOptions): CheckedOptions {
   const { name: _, bootstrap, ...options } = given;
   check(OPTIONS, options, "", "BAD_CONFIG");
   const set = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
-  // A program may change its own list later, and that must not change who may connect.
+  // Copy the list: if the application changes it later, that must not change the allowed origins.
   if (given.allowedOrigins !== undefined) set.allowedOrigins = [...given.allowedOrigins];
   const all = { ...DEFAULTS, ...set } as CheckedOptions;
   if (all.electionTimeoutMs < 5 * all.heartbeatMs || all.heartbeatMs < all.tickMs) {

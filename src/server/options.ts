@@ -5,62 +5,67 @@ import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 
 export interface ServerOptions extends ReplicaOptions {
   /**
-   * Where the member listens for clients. "ws://127.0.0.1:0" takes a free port. Default: nowhere, so that only clients
-   * in this process can use it.
+   * Where the member listens for clients. "ws://127.0.0.1:0" takes a free port. Default: no listener, so that only
+   * clients in this process can use the member.
    */
   readonly listenClientUrl?: string | undefined;
   /**
-   * The address that clients get, if it is not `listenClientUrl`: for example that of a proxy. For a member that
+   * The URL advertised to clients, if it is not `listenClientUrl`: for example that of a proxy. For a member that
    * listens on 0.0.0.0, the default is the address that its machine has on the default route.
    */
   readonly advertiseClientUrl?: string | undefined;
   /**
-   * What the member's web page at `/ui/` may do: "edit" keys, "read" them, only show the "status" of the cluster, or
-   * nothing ("off"). Default: "edit" if the member listens on a loopback address, else "read". Users have the same
-   * rights there as elsewhere, or less.
+   * What the member's web UI at `/ui/` may do: "edit" keys, "read" them, only show the "status" of the cluster, or
+   * nothing ("off"). Default: "edit" if the member listens on a loopback address, else "read". The UI never gives users
+   * more permissions than they have elsewhere.
    */
   readonly ui?: PageMode | undefined;
   /**
-   * Whether the member serves etcd's API: gRPC, and JSON under `/v3/`. With false it speaks no HTTP/2 at all. quorate's
-   * own clients, the web page, `/metrics` and the health checks still work. Default true.
+   * Whether the member serves the etcd v3 API: gRPC, and JSON under `/v3/`. With false, HTTP/2 is disabled entirely.
+   * quorate's own clients, the web UI, `/metrics` and the health checks still work. Default true.
    */
   readonly etcdApi?: boolean | undefined;
   /**
-   * The memory in bytes for all client connections together: their requests, responses and watches. From three quarters
-   * on, requests are rejected with `TOO_MANY_REQUESTS`. Above the limit, the connection that holds most is closed.
-   * Default 1 GiB.
+   * The memory budget in bytes for all client connections together: their requests, responses and watches. From three
+   * quarters of it on, requests are rejected with `TOO_MANY_REQUESTS`. Above the limit, the connection that holds the
+   * most memory is closed. Default 1 GiB.
    */
   readonly maxClientMemoryBytes?: number | undefined;
   /**
-   * The most compares of a transaction, and the most operations in each branch. With its nested transactions, it may
-   * have eight times as many in total. More are rejected with `TOO_MANY_OPS`. Default 128.
+   * The maximum number of compares in a transaction, and of operations in each branch. With its nested transactions, it
+   * may have eight times as many in total. Larger transactions are rejected with `TOO_MANY_OPS`. Default 128.
    */
   readonly maxTxnOps?: number | undefined;
   /**
-   * The most keys that the compares and operations of a transaction may visit, if it writes. More are rejected with
-   * `TOO_MANY_KEYS`. The setting of the member that receives the request counts. Default 100,000.
+   * The maximum number of keys that the compares and operations of a writing transaction may visit. Above it, the
+   * transaction is rejected with `TOO_MANY_KEYS`. The setting of the member that receives the request applies. Default
+   * 100,000.
    */
   readonly maxTxnKeys?: number | undefined;
   /**
-   * After waiting this many milliseconds for a majority, a request ends with `TIMEOUT`. Default: 5,000 plus two
-   * election timeouts.
+   * After waiting this many milliseconds for a quorum, a request fails with `TIMEOUT`. Default: 5,000 plus two election
+   * timeouts.
    */
   readonly requestTimeoutMs?: number | undefined;
   /**
-   * If a lease is not renewed for this many milliseconds, the leader records the time left. Otherwise the next leader
-   * would give it the full TTL again. Default 300,000.
+   * If a lease is not renewed for this many milliseconds, the leader checkpoints its remaining TTL. Otherwise the next
+   * leader would give it the full TTL again. Default 300,000.
    */
   readonly leaseCheckpointIntervalMs?: number | undefined;
   /**
-   * The cluster remembers a client for this many milliseconds after its last write, so that repeated writes apply once.
-   * Default 600,000.
+   * A client session expires this many milliseconds after the client's last write. Until then, retried writes are
+   * deduplicated. Default 600,000.
    */
   readonly clientIdleMs?: number | undefined;
-  /** Milliseconds after which a user has to log in again. Default: a login does not expire. */
+  /**
+   * Milliseconds until an auth token expires, and the user has to authenticate again. Default: tokens do not expire.
+   */
   readonly authTokenTtlMs?: number | undefined;
-  /** Milliseconds between two reports of progress to a watch without events. Default 600,000. */
+  /** Milliseconds between two progress notifications to a watch without events. Default 600,000. */
   readonly watchProgressIntervalMs?: number | undefined;
-  /** The most watches of this member. Further ones are refused with `TOO_MANY_REQUESTS`. Default 262,144. */
+  /**
+   * The maximum number of watches on this member. Further ones are rejected with `TOO_MANY_REQUESTS`. Default 262,144.
+   */
   readonly maxWatchers?: number | undefined;
   /** Whether `autoCompactionRetention` is a time ("periodic", the default) or a number of revisions ("revision"). */
   readonly autoCompactionMode?: "periodic" | "revision" | undefined;
@@ -72,12 +77,12 @@ export interface ServerOptions extends ReplicaOptions {
   /** With "revision": milliseconds between two checks of the revision. Default 300,000. */
   readonly autoCompactionIntervalMs?: number | undefined;
   /**
-   * The most bytes that the records of the state may take. Above that, writes that need space are refused with
-   * `NO_SPACE`. Default 2 GiB, as in etcd. A negative number means no limit.
+   * The space quota: the maximum bytes that the records of the state may take. Above it, writes that need space are
+   * rejected with `NO_SPACE`. Default 2 GiB, as in etcd. A negative number means no limit.
    */
   readonly quotaBytes?: number | undefined;
   /**
-   * The commands that start the members on this machine, by their names. The page and `quorate doctor` show them.
+   * The commands that start the members on this machine, by member name. The web UI and `quorate doctor` show them.
    *
    * @internal
    */

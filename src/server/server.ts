@@ -1,6 +1,6 @@
 /**
- * A complete member: a replica of the log, and the parts that use it. Clock, disk and network come from `ReplicaWorld`,
- * so the same code runs in the simulator.
+ * The server: a complete member, made of a replica of the log and the components that use it. Clock, disk and network
+ * come from `ReplicaWorld`, so the same code runs in the simulator.
  */
 
 import type { Waiter } from "../base/deferred.ts";
@@ -58,7 +58,7 @@ export class Server implements Service {
   readonly clock: Clock;
   readonly log: Logger;
   readonly requestTimeoutMs: number;
-  /** Resolves when the member has ended: with the error that ended it, or `undefined` after `close`. */
+  /** Resolves when the member has stopped: with the fatal error, or with `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
 
   readonly #replica: Replica;
@@ -73,16 +73,16 @@ export class Server implements Service {
   readonly #status: MemberStatus;
   readonly #vitals: Vitals;
   readonly #listeners: Listeners;
-  /** The parts that get the replica's events. */
+  /** The observers of the replica's events. */
   readonly #parts: readonly Part[];
   readonly #leaderListeners: (() => void)[] = [];
-  /** The leader that the listeners know. */
+  /** The leader that was last announced to the listeners. */
   #sentLeader: LeaderChange | undefined;
   #closeCalled = false;
 
   /**
    * Resolves once the member takes part in consensus. There may be no leader yet. A new member of a static cluster
-   * first waits for all other members; `aborted` ends that wait. A failure leaves nothing open.
+   * first waits for all other members; `aborted` cancels that wait. A failure leaves nothing open.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
@@ -106,7 +106,7 @@ export class Server implements Service {
       return server;
     } catch (error) {
       await server.close({ handOver: false });
-      // If the member itself failed meanwhile, that is the reason.
+      // If the member itself failed in the meantime, that is the root cause.
       throw (await server.stopped) ?? error;
     }
   }
@@ -124,7 +124,7 @@ export class Server implements Service {
 
     this.#logins = new Logins({ ...world, ...options, replica });
 
-    // All parts get this object. The type of each part says which of the options it uses.
+    // All components get this object. Each one's option type says which fields it uses.
     const on = {
       ...world,
       ...options,
@@ -156,25 +156,25 @@ export class Server implements Service {
     });
     this.#leases = leases;
 
-    // The parts get each event in this order, and also stop in this order.
+    // The observers get each event in this order, and also stop in this order.
     this.#parts = [
-      // Only counts leaders and snapshots.
+      // Only counts leader changes and snapshots.
       this.#status,
       this.#vitals,
-      // A new leader keeps the leases from the first entry of its term on, before any client can ask for one.
+      // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
       leases,
       // Checks the size of the state after each entry.
       quota,
-      // The next two get no events of the log, so their place does not matter.
+      // The next two get no events from the log, so their position does not matter.
       new AutoCompactor({ ...on, retention }),
       new ClientSessionKeeper(on),
-      // Watchers get a change when all parts above have handled it.
+      // Watchers get a change after all observers above have handled it.
       this.#watches,
       this.#queues,
       snapshots,
-      // Clients that hear of a new leader may use it at once.
+      // Clients that are notified of a new leader may use it immediately.
       { led: (soft) => this.#tellLeader(soft), close: () => this.#listeners.close() },
-      // May propose at once, so it comes last.
+      // May propose immediately, so it comes last.
       this.#publisher,
     ];
 
@@ -200,7 +200,7 @@ export class Server implements Service {
     this.#publisher.publish();
   }
 
-  /** Hands leadership over unless `handOver` is false. Safe to call twice. */
+  /** Transfers leadership first, unless `handOver` is false. Idempotent. */
   async close({ handOver = true }: { readonly handOver?: boolean } = {}): Promise<void> {
     if (!this.#closeCalled && !this.#replica.isOver) {
       this.#closeCalled = true;
@@ -214,7 +214,7 @@ export class Server implements Service {
     const replica = this.#replica;
     if (handOver) await replica.handOver();
     if (replica.isOver) return;
-    // End the callers that wait for a lock before the log ends: each has a key in the queue, and must still delete it.
+    // Fail the lock waiters before the replica stops: each has a key in the queue, and must still delete it.
     this.#queues.end(new StoreError("STOPPED"));
     await replica.drain();
     this.#watches.shutDown();
@@ -222,14 +222,13 @@ export class Server implements Service {
     await replica.close();
   }
 
-  /** For the simulator: ends like a killed process. */
+  /** For the simulator: stops like a killed process. */
   kill(): void {
     this.#replica.kill();
   }
 
   /**
-   * Answers a request of another member: for something that only the leader knows, or for the figures or the keys' hash
-   * of this member.
+   * Handles a request from a peer: for something that only the leader knows, or for this member's stats or `hashKv`.
    */
   #serve(request: Request, deadline: number): Promise<Result> {
     switch (request.kind) {
@@ -252,14 +251,14 @@ export class Server implements Service {
     return hashKv(this.#replica, this.#answers, revision, { callerDeadline: deadline });
   }
 
-  /** Without `identity`, the caller is the embedding program. */
+  /** Without `identity`, the caller is the embedding application. */
   handle(request: Request, call: CallOptions, identity: Identity = THE_MEMBER): Promise<Response> {
     return new Promise((resolve, reject) => this.answer(request, call, identity, { resolve, reject }));
   }
 
   answer(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
-      // A removed member still gives snapshots: if the others are lost, its state may be the last copy.
+      // A removed member still serves snapshots: if the others are lost, its state may be the last copy.
       this.#replica.requireRunning(request.kind === "snapshot");
     } catch (error) {
       caller.reject(error);
@@ -345,7 +344,7 @@ export class Server implements Service {
   }
 
   async reclaim(identity: Identity): Promise<void> {
-    // As much work as a snapshot, so it needs the same right.
+    // As much work as a snapshot, so it requires the same permission.
     this.#logins.admit({ kind: "snapshot" }, identity);
     await this.#replica.reclaim();
     await this.#status.measure();
@@ -355,7 +354,9 @@ export class Server implements Service {
     return this.#vitals.page();
   }
 
-  /** The channel for clients in this process. By default they may do everything: the program has the data anyway. */
+  /**
+   * The channel for clients in this process. By default they have all permissions: the application has the data anyway.
+   */
   channel(identity: Identity = THE_MEMBER): Channel {
     return new InProcessChannel(this, identity);
   }

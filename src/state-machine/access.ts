@@ -1,6 +1,6 @@
 /**
- * Checks whether a user may run a request. The member that receives the request checks first, and every member checks
- * again when it applies the entry.
+ * Authorization (RBAC): checks whether a user may run a request. The member that receives the request checks first, and
+ * every member checks again when it applies the entry.
  */
 import type { Permitted } from "../auth/permissions.ts";
 import { FAILURES, StoreError } from "../base/errors.ts";
@@ -29,10 +29,10 @@ export class Access {
     this.#keys = keys;
   }
 
-  /** The error with which to refuse a request or command of this user, if any. */
+  /** The error with which to reject a request or command of this user, if any. */
   refusal(number: number, request: Request | Command): StoreError | undefined {
     if (!this.#users.isOn || number === THE_MEMBER) return undefined;
-    // Commands that no client can request need `root`.
+    // Commands that no client can send require `root`.
     const needs = needsOf(request.kind === "clientRegister" ? "register" : request.kind) ?? "root";
     if (needs === "nothing") return undefined;
     if (number === NOBODY) return new StoreError("UNAUTHENTICATED", { message: NO_LOGIN });
@@ -54,7 +54,7 @@ export class Access {
     return keys.every((key) => rights?.read(key) === true);
   }
 
-  /** A user sees its own leases, and those with a key that it may read. */
+  /** A user sees its own leases, and leases with a key that it may read. */
   seesLease(number: number, lease: Lease): boolean {
     if (this.#readsAll(number)) return true;
     const rights = this.rights(number);
@@ -63,7 +63,7 @@ export class Access {
     return false;
   }
 
-  /** The keys on a lease that the user may read, by their numbers in the index. */
+  /** The attached keys that the user may read, by their numbers in the index. */
   readableKeys(number: number, { keys = new Set() }: Lease): ReadonlySet<number> {
     if (this.#readsAll(number)) return keys;
     const rights = this.rights(number);
@@ -122,7 +122,8 @@ class UserRights implements Rights {
 
   useLease(id: LeaseId): boolean {
     const lease = this.#lessor.lookup(id);
-    // The owner may always use its lease. Otherwise another user could stop the renewal by putting a key on the lease.
+    // The owner may always use its lease. Otherwise another user could block the renewal by attaching a key to the
+    // lease.
     if (lease === undefined || lease.owner === this.#user.number) return true;
     return this.write(FIRST, TO_THE_END) || this.#each(lease, (key) => this.write(key));
   }

@@ -1,5 +1,5 @@
 /**
- * The active alarms of the whole cluster. While one member has the alarm "nospace", no member accepts writes that need
+ * The active alarms of the whole cluster. While any member has the "nospace" alarm, all members reject writes that need
  * space.
  */
 import { compareIds, EVERY_MEMBER, type MemberId } from "../base/ids.ts";
@@ -13,7 +13,7 @@ import type { StateStore } from "./state-store.ts";
 export class AlarmStore {
   readonly #store: StateStore;
   readonly #hash: StateHash;
-  /** By member, ascending. */
+  /** Sorted by member, ascending. */
   list: readonly Alarm[] = [];
   /** At least one member is out of space. */
   noSpace: boolean = false;
@@ -23,7 +23,7 @@ export class AlarmStore {
     this.#hash = hash;
   }
 
-  /** Takes one alarm of the stored state. */
+  /** Loads one alarm from the persisted state. */
   load(alarm: Alarm): void {
     this.#set([...this.list, alarm]);
   }
@@ -33,8 +33,8 @@ export class AlarmStore {
   }
 
   /**
-   * `activate` returns the alarm, even if it was raised before. `deactivate` returns the alarms that it released
-   * (etcd-semantics 7.3). `EVERY_MEMBER` releases the alarm for each member.
+   * `activate` returns the alarm, even if it was already active. `deactivate` returns the alarms that it cleared
+   * (etcd-semantics 7.3). `EVERY_MEMBER` clears the alarm for each member.
    */
   apply({ action, member, alarm }: AlarmCommand): readonly Alarm[] {
     if (action === "activate") {
@@ -49,7 +49,7 @@ export class AlarmStore {
     return released;
   }
 
-  /** Releases the alarms of a removed member, because it can no longer do so itself. */
+  /** Clears the alarms of a removed member, because it can no longer do so itself. */
   memberRemoved(member: MemberId): void {
     for (const one of this.list.filter((each) => each.member === member)) this.#release(one);
   }

@@ -1,6 +1,6 @@
 /**
- * Applies each command to the state. Every member must get the same result, so there is no clock and no random number
- * here. A refused command throws before anything has changed.
+ * Applies each command to the state machine. This must be deterministic, so there is no clock and no randomness here. A
+ * rejected command throws before anything has changed.
  */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
@@ -49,8 +49,8 @@ export interface OperationCounts {
 }
 
 /**
- * Starts a command. Long commands return slices, and all others finish at once. If the result does not fit into `room`, a
- * put leaves it out. A deletion or a transaction is applied, and then throws `RESULT_TOO_LARGE`.
+ * Starts a command. Long commands return time slices, and all others finish at once. If the result exceeds `room`, a
+ * put omits it. A delete or a transaction is applied, and then throws `RESULT_TOO_LARGE`.
  */
 export function startCommand(
   context: ApplyContext,
@@ -89,7 +89,7 @@ export function startCommand(
     case "leaseCheckpoint":
       return { result: applyLeaseCheckpoint(context, command, term) };
     case "alarm": {
-      // The member was removed after it had proposed this. Nobody would end its alarm.
+      // The member was removed after it had proposed this, so its alarm would never be cleared.
       const isGone = command.action === "activate" && members.removed.has(command.member);
       return { result: { kind: "alarm", alarms: isGone ? [] : alarms.apply(command) } };
     }
@@ -150,8 +150,8 @@ function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, room:
 }
 
 /**
- * Deletes all keys of a lease in one revision, in the order of their bytes, and then the lease. `lease.keys` has the
- * numbers of the keys in the index. A key keeps its number while it exists, so they stay valid between slices.
+ * Deletes all keys of a lease in one revision, in byte order, and then the lease. `lease.keys` has the numbers of the
+ * keys in the index. A key keeps its number while it exists, so the numbers stay valid between slices.
  */
 function* applyLeaseRevoke(
   context: ApplyContext,

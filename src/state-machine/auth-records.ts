@@ -1,6 +1,6 @@
 /**
- * How users, roles and their settings are encoded in the state database (docs/internals/file-format.md). A record's key has the
- * bytes `KEY_SPACE.users` and `PLACE`, and then the name of the user or the role. The values:
+ * The encoding of users, roles and auth settings in the state database (docs/internals/file-format.md). A record's key
+ * has the bytes `KEY_SPACE.users` and `PLACE`, and then the name of the user or the role. The values:
  *
  *    settings     version: 1 byte | on: 1 byte | revision: 8 bytes | signing key
  *    user         version: 1 byte | number: 8 bytes | password number: 8 bytes | has password: 1 byte | hash | roles
@@ -14,11 +14,11 @@ import { decode } from "./records.ts";
 import { KEY_SPACE } from "./state-store.ts";
 
 const FORMAT = 1;
-/** A type is stored as its place in this list, so only append. */
+/** A type is stored as its index in this list, so only append. */
 const TYPES: readonly PermissionType[] = ["read", "write", "readwrite"];
 
 export interface UserSettings {
-  /** Authentication is on. */
+  /** Authentication is enabled. */
   readonly isOn: boolean;
   /** etcd's auth revision. */
   readonly revision: number;
@@ -32,7 +32,7 @@ export interface User {
   readonly name: string;
   /** The auth revision that set the password. */
   readonly passwordNumber: number;
-  /** bcrypt's hash. An empty text matches no password. Undefined if the user has no password. */
+  /** The bcrypt hash. An empty string matches no password. Undefined if the user has no password. */
   readonly hash: string | undefined;
   /** Sorted by bytes. */
   readonly roles: readonly string[];

@@ -1,6 +1,6 @@
 /**
- * Users and roles, with etcd's rules. As in etcd, each change except `authEnable` raises the auth revision by one. A
- * new user or password gets the new revision as its number.
+ * The auth store: users and roles, with etcd's rules. As in etcd, each change except `authEnable` increments the auth
+ * revision. A new user or password gets the new revision as its number.
  */
 
 import { joined, type Permitted } from "../auth/permissions.ts";
@@ -28,11 +28,11 @@ export class Users {
   readonly #byNumber = new Map<number, User>();
   readonly #roles = new Map<string, Role>();
   #settings: UserSettings = { isOn: false, revision: 1, signingKey: EMPTY };
-  /** Authentication is on. */
+  /** Authentication is enabled. */
   isOn: boolean = false;
   /**
-   * The rights of users, by the user's number. `Access` adds them at a user's first request. Each change to users or
-   * roles begins a new map.
+   * A cache of each user's permissions, by user number. `Access` fills it at a user's first request. Each change to
+   * users or roles replaces it with an empty map.
    */
   permissions: Map<number, Rights> = new Map();
 
@@ -41,7 +41,7 @@ export class Users {
     this.#hash = hash;
   }
 
-  /** A record of the stored state. */
+  /** Loads one record from the persisted state. */
   load(record: UsersRecord): void {
     if (record.kind === "settings") {
       this.#settings = record.settings;
@@ -141,7 +141,7 @@ export class Users {
         const { name } = command;
         if (name === ROOT) this.#requireOff();
         this.#delete("role", this.#requireRole(name).name);
-        // Go by name: the order in the map differs after a restart, and the state hash depends on the order.
+        // Iterate by name: the order of the map differs after a restart, and the state hash depends on the order.
         for (const user of this.userNames().map((one) => this.#requireUser(one))) {
           if (user.roles.includes(name)) this.#saveUser(without(user, name));
         }
@@ -150,7 +150,7 @@ export class Users {
       case "roleGrantPermission": {
         const { name, permissions } = this.#requireRole(command.name);
         const { permission } = command;
-        // The member that proposes the command requires a permission.
+        // The proposing member has already checked that the command has a permission.
         if (permission === undefined) throw new StoreError("INVALID_AUTH_MANAGEMENT");
         const others = permissions.filter((one) => !isSame(one, permission));
         this.#saveRole({ name, permissions: [...others, permission].sort(byRange) });
@@ -186,7 +186,7 @@ export class Users {
     return role;
   }
 
-  /** While authentication is on, the user `root` stays and keeps its role, so that somebody can always manage users. */
+  /** While authentication is enabled, the user `root` stays and keeps its role, so that users can always be managed. */
   #requireOff(): void {
     if (this.isOn) throw new StoreError("INVALID_AUTH_MANAGEMENT");
   }

@@ -1,12 +1,12 @@
 /**
- * Client sessions make sure that a write is applied once, even if the client sends it twice (design section 7). A
- * client numbers its writes. Its session keeps the result of each write until the client has acknowledged the result.
- * A repeated write gets the kept result.
+ * Client sessions deduplicate writes: a write is applied once, even if the client retries it (thesis 6.3; design
+ * section 7). A client gives each write a sequence number. Its session caches the result of each write until the client
+ * has acknowledged the result. A retry gets the cached result.
  *
- *    sequence   1 2 3 4 | 5 6 7 8 ...        lowest = 5: the writes below are acknowledged, and refused if repeated
+ *    sequence   1 2 3 4 | 5 6 7 8 ...        lowest = 5: the writes below are acknowledged, and rejected if retried
  *                       ^ lowest
  *
- * Sessions are replicated, and each flush stores them. Most results are acknowledged before the next flush, so they
+ * Sessions are replicated, and each flush persists them. Most results are acknowledged before the next flush, so they
  * never reach the disk.
  */
 import { StoreError } from "../base/errors.ts";
@@ -21,24 +21,24 @@ import { resultSize } from "./result-size.ts";
 import type { StateHash } from "./state-hash.ts";
 import type { StateStore } from "./state-store.ts";
 
-/** A client may have this many numbers in use, counted from its lowest unacknowledged write. */
+/** A client may have this many sequence numbers in flight, counted from its lowest unacknowledged write. */
 export const OPEN_MAX = 1_024;
-/** A longer result is not kept. A repeated write then learns only that it was applied, and at which revision. */
+/** A larger result is not cached. A retry then learns only that the write was applied, and at which revision. */
 export const RESULT_BYTES_MAX: number = 16 << 10;
 /**
  * If no caller on this member waits for a result, the member builds the result only up to this size. A result that is
- * cut for this reason is longer than `RESULT_BYTES_MAX`, so no member keeps it.
+ * truncated for this reason is larger than `RESULT_BYTES_MAX`, so no member caches it.
  */
 export const BUILT_BYTES_MAX: number = 1 << 20;
 
 export interface ClientSessionLimits {
-  /** If kept results have more bytes than this, the oldest are dropped. Their writes still count as applied. */
+  /** If the cached results exceed this many bytes, the oldest are evicted. Their writes still count as applied. */
   readonly resultBytes: number;
-  /** Above this number of clients, the client that was silent for longest is forgotten. */
+  /** Above this number of clients, the least recently active client is evicted. */
   readonly clients: number;
   /**
-   * The most writes to remember, for all clients together. Above this, the client that was silent for longest is
-   * forgotten.
+   * The maximum number of writes to remember, for all clients together. Above this, the least recently active client is
+   * evicted.
    */
   readonly operations: number;
 }
@@ -49,7 +49,7 @@ interface KeptOperation extends OperationRecord {
   form: Form;
   bytes: Uint8Array | undefined;
   readonly client: ClientSession;
-  /** Neighbours in the list of results that may be dropped. */
+  /** Neighbours in the list of results that may be evicted. */
   older: KeptOperation | undefined;
   newer: KeptOperation | undefined;
 }
@@ -62,9 +62,9 @@ class ClientSession {
   lastSequence: number;
   lowest: number;
   readonly operations: NumberMap<KeptOperation> = new NumberMap();
-  /** The stored record is out of date. */
+  /** The persisted record is out of date. */
   isDirty = false;
-  /** Neighbours in the list of clients, ordered by how long they were silent. */
+  /** Neighbours in the LRU list of clients. */
   older: ClientSession | undefined = undefined;
   newer: ClientSession | undefined = undefined;
 
@@ -78,7 +78,7 @@ class ClientSession {
   }
 }
 
-/** A linked list whose links are fields of its members, the oldest first. */
+/** An intrusive doubly linked list, oldest first. */
 class Chain<T extends { older: T | undefined; newer: T | undefined }> {
   oldest: T | undefined;
   newest: T | undefined;
@@ -107,7 +107,7 @@ export interface ClientSessionMetrics {
   readonly resultBytes: number;
   /** Clients that registered since this process opened the state. */
   readonly registrations: number;
-  /** Repeated writes that were recognized since this process opened the state. */
+  /** Retried writes that were deduplicated since this process opened the state. */
   readonly hits: number;
 }
 
@@ -119,11 +119,11 @@ export class LoadedClientSessions {
   resultBytes = 0;
 }
 
-/** Works in slices, because 65,536 clients with a million writes take seconds. The records may have any order. */
+/** Time-sliced, because 65,536 clients with a million writes take seconds. The records may have any order. */
 export function* loadClientSessions(records: readonly ClientRecord[], budget: Budget): Slices<LoadedClientSessions> {
   const loaded = new LoadedClientSessions();
   const results: KeptOperation[] = [];
-  // All members must forget clients in the same order. Requests may share an entry, so also compare their positions.
+  // All members must evict clients in the same order. Requests may share an entry, so also compare their positions.
   const bySilence = yield* sortInSlices(
     [...records],
     (a, b) => a.lastIndex - b.lastIndex || a.lastPosition - b.lastPosition,
@@ -153,7 +153,7 @@ export function* loadClientSessions(records: readonly ClientRecord[], budget: Bu
 }
 
 /**
- * When this many clients have changed, their records are written without waiting for the flush. This takes a few
+ * When this many clients are dirty, their records are written without waiting for the flush. This takes a few
  * milliseconds.
  */
 const DIRTY_MAX = 1_000;
@@ -197,7 +197,7 @@ export class ClientSessions {
     };
   }
 
-  /** The user that has registered the client. Undefined if there is no such client. */
+  /** The user that registered the client. Undefined if there is no such client. */
   userOf(clientId: number): number | undefined {
     return this.#clients.get(clientId)?.user;
   }
@@ -209,8 +209,8 @@ export class ClientSessions {
   }
 
   /**
-   * Looks a write up, and changes nothing. Returns `undefined` for a new write. For a known write, returns its result,
-   * or throws its refusal or `RESULT_NOT_KEPT`.
+   * Looks up a write, without side effects. Returns `undefined` for a new write. For a duplicate, returns the cached
+   * result, or throws the cached error or `RESULT_NOT_KEPT`.
    *
    * Throws `CLIENT_EXPIRED`, `SEQUENCE_SETTLED` or `TOO_MANY_OPEN_WRITES` if the write must not be applied.
    */
@@ -228,8 +228,8 @@ export class ClientSessions {
   }
 
   /**
-   * Updates the session after a request. `fresh` is the result of a new write. It is undefined if `known` has answered
-   * or refused the request.
+   * Updates the session after a request. `fresh` is the result of a new write. It is undefined if `known` has returned
+   * a cached result or thrown.
    */
   applied(envelope: Envelope, index: number, position: number, fresh: Ending | undefined): void {
     const { clientId, sequence, lowestUnacknowledged } = envelope;
@@ -263,7 +263,7 @@ export class ClientSessions {
   }
 
   register(index: number, user: number, id: number = index): void {
-    // The same command may come twice, if a message between members did.
+    // The same command may arrive twice, if a message between members was duplicated.
     if (this.#clients.has(id)) return;
     const client = new ClientSession({
       id,
@@ -281,13 +281,13 @@ export class ClientSessions {
     this.#makeRoom();
   }
 
-  /** Forgets the client, unless it has written meanwhile. */
+  /** Removes the session, unless the client has written meanwhile. */
   expire(clientId: number, lastSequence: number): void {
     const client = this.#clients.get(clientId);
     if (client?.lastSequence === lastSequence) this.#forget(client);
   }
 
-  /** Clients without a write after the entry at `index`, the longest silent first. */
+  /** Clients without a write after the entry at `index`, the least recently active first. */
   silentSince(index: number, limit: number): { readonly id: number; readonly lastSequence: number }[] {
     const silent: { id: number; lastSequence: number }[] = [];
     let client = this.#bySilence.oldest;
@@ -317,7 +317,7 @@ export class ClientSessions {
       operation.bytes = undefined;
       this.#touch(operation.client);
     }
-    // Never forget the newest client: it is the one that is writing.
+    // Never evict the newest client: it is the one that is writing.
     while (this.#clients.size > this.#limits.clients || this.#operations > this.#limits.operations) {
       const client = this.#bySilence.oldest!;
       if (client === this.#bySilence.newest) return;
@@ -327,7 +327,8 @@ export class ClientSessions {
 
   #acknowledge(client: ClientSession, lowest: number): void {
     const { operations } = client;
-    // A client may skip many numbers. Then visit its writes instead of all numbers, so that the loop stays short.
+    // A client may skip many sequence numbers. Then iterate over its writes instead of all numbers, so that the loop
+    // stays short.
     if (lowest - client.lowest <= 2 * operations.size) {
       for (let sequence = client.lowest; sequence < lowest; sequence++) {
         const operation = operations.get(sequence);
@@ -363,7 +364,7 @@ export class ClientSessions {
     if (client.isDirty) return;
     client.isDirty = true;
     this.#dirty.push(client);
-    // Write now, so that the flush finds little left to do.
+    // Write now, so that the flush has little left to do.
     if (this.#dirty.length >= DIRTY_MAX) this.save();
   }
 }
@@ -371,7 +372,7 @@ export class ClientSessions {
 /** The result of a new write. */
 export interface Ending {
   readonly outcome: { readonly ok: true; readonly result: Result } | { readonly ok: false; readonly error: StoreError };
-  /** The result is incomplete, because it grew too large. */
+  /** The result is truncated, because it grew too large. */
   readonly isCut: boolean;
   /** The revision of the store after the write. */
   readonly revision: number;
@@ -394,8 +395,8 @@ function operationOf(
       bytes = new Uint8Array(encodeError(error));
     }
   } else if (outcome.result.kind === "put" && outcome.result.prevKv === undefined && !isCut) {
-    // All members must keep the same result. If this member has cut the result, `prevKv` may be missing only here. The
-    // other members then do not keep the result, because it is too long.
+    // All members must cache the same result. If this member has truncated the result, `prevKv` may be missing only
+    // here. The other members then do not cache the result, because it is too large.
     form = FORM.put;
   } else if (!isCut && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
     form = FORM.result;

@@ -1,4 +1,4 @@
-/** The commands in the log: the write requests of clients, and commands that members propose by themselves. */
+/** The commands in the Raft log: the write requests of clients, and commands that members propose on their own. */
 
 import type { ClusterId, LeaseId, MemberId, Term } from "../base/ids.ts";
 import { alarmAction, alarmType, cluster, memberInfo } from "../protocol/common-messages.ts";
@@ -24,7 +24,7 @@ import type { Member } from "../protocol/key-value.ts";
 import { REQUESTS } from "../protocol/request-table.ts";
 import type { AlarmType, AuthRequest, OfKind, Request, TxnRequest } from "../protocol/requests.ts";
 
-/** Each of these commands is part of a Raft configuration change. The machine may still reject it (M6). */
+/** Each of these commands is part of a Raft configuration change. The state machine may still reject it (M6). */
 interface MembershipCommands {
   memberAdd: {
     id: MemberId;
@@ -39,7 +39,7 @@ interface MembershipCommands {
 }
 
 interface UsersCommands {
-  /** The proposing member generates the key for tokens, because applying an entry must not use random numbers. */
+  /** The proposing member generates the signing key for tokens, because applying an entry must be deterministic. */
   authEnable: { signingKey: Uint8Array };
   /** The proposing member hashes the password. Without a hash, the user has no password. */
   userAdd: { name: string; hash?: string | undefined };
@@ -48,7 +48,7 @@ interface UsersCommands {
 
 /** The fields of each command that differs from its request, or that no client can send. */
 interface Commands extends MembershipCommands, UsersCommands {
-  /** After each start, a member records its name and its client addresses. */
+  /** After each start, a member publishes its name and its client URLs. */
   memberPublish: { id: MemberId; name: string; clientUrls: readonly string[] };
   /**
    * The member that proposes the command chooses the id if the client gave none, and raises a TTL that is too short. So
@@ -57,46 +57,49 @@ interface Commands extends MembershipCommands, UsersCommands {
   leaseGrant: { id: LeaseId; ttl: number };
   leaseRevoke: {
     id: LeaseId;
-    /** The leader of this term found the lease expired. In an entry of another term, the command does nothing (B49). */
+    /** The leader of this term found the lease expired. In an entry of another term, the command is a no-op (B49). */
     term?: Term | undefined;
-    /** Do nothing if there are keys on the lease. */
+    /** Do nothing if keys are attached to the lease. */
     ifEmpty?: boolean | undefined;
   };
-  /** The time that leases have left. In an entry of another term, the command does nothing. */
+  /** The remaining TTLs of leases. In an entry of another term, the command is a no-op. */
   leaseCheckpoint: {
     term: Term;
     /** `remainingTtl` is in seconds. The full TTL undoes an earlier checkpoint. */
     checkpoints: readonly { readonly id: LeaseId; readonly remainingTtl: number }[];
   };
-  /** A member raises and releases its own alarms. An operator may do that for any member. */
+  /** A member raises and clears its own alarms. An operator may do that for any member. */
   alarm: { action: "activate" | "deactivate"; member: MemberId; alarm: AlarmType };
   /**
-   * The client's id is random: if all members begin anew without data, clients of the old cluster may still write, and
-   * must not use the ids of new clients. Absent in entries of older builds, where it is the index of the entry.
+   * The client id is random: if all members bootstrap again without data, clients of the old cluster may still write,
+   * and their ids must not collide with those of new clients. Absent in entries of older builds, where the id is the
+   * index of the entry.
    */
   clientRegister: { id?: number | undefined };
   /**
-   * Gives the cluster its id. The first leader writes it into the first entry of the log. So all members agree on one
-   * id, and a cluster that begins again without data has another one. If the cluster has an id, the command does
-   * nothing.
+   * Bootstraps the cluster by giving it its id. The first leader writes this into the first entry of the log. So all
+   * members agree on one id, and a cluster that bootstraps again without data has another one. If the cluster has an
+   * id, the command is a no-op.
    */
   clusterBegin: {
     id: ClusterId;
     /**
-     * The leader's list of the founders. Each founder begins with the list of its own options, which may spell an
-     * address differently. This list replaces them all. Absent in entries of older builds.
+     * The leader's list of the initial members. Each initial member starts with the list from its own options, which
+     * may spell an address differently. This list replaces them all. Absent in entries of older builds.
      */
     members?: readonly Member[] | undefined;
   };
-  /** Removes clients that were silent for long. In an entry of another term, the command does nothing. */
+  /**
+   * Expires the sessions of clients that have been idle for long. In an entry of another term, the command is a no-op.
+   */
   clientExpire: {
     term: Term;
-    /** A client stays if it has used a later sequence meanwhile. */
+    /** A session stays if the client has used a later sequence number meanwhile. */
     clients: readonly { readonly id: number; readonly lastSequence: number }[];
   };
 }
 
-/** Requests that go into the log as they are. */
+/** Requests that go into the log unchanged. */
 export const AS_SENT = [
   "put",
   "deleteRange",
@@ -167,15 +170,18 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   clusterBegin: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
 });
 
-/** A command with the call that waits for it, and with the client and user that sent it. */
+/** A command, with the pending call that waits for it, and the client and user that sent it. */
 export interface Envelope {
-  /** The member at which a call waits for the command. */
+  /** The member on which a call waits for the command. */
   readonly proposer: MemberId;
-  /** How often the proposer has started. */
+  /** How many times the proposer has started. */
   readonly incarnation: number;
-  /** The proposer's number for the call. */
+  /** The proposer's id for the call. */
   readonly ref: number;
-  /** 0: the write has no number, and may be applied more than once (design section 7). */
+  /**
+   * 0: the write has no sequence number, so it is not deduplicated and may be applied more than once (design section
+   * 7).
+   */
   readonly clientId: number;
   readonly sequence: number;
   readonly lowestUnacknowledged: number;

@@ -1,6 +1,7 @@
 /**
- * The bytes of a log entry: one envelope, or a group of envelopes that were proposed together (docs/internals/decisions/0019). An
- * envelope has a short head, and then the request as the client encoded it. Integers are big endian.
+ * The encoding of a log entry: one envelope, or a group of envelopes that were proposed in one batch
+ * (docs/internals/decisions/0019). An envelope has a short header, and then the request as the client encoded it.
+ * Integers are big endian.
  *
  *    envelope   `ONE`: 1 byte | flags: 1 byte | proposer: 8 bytes | incarnation: 8 bytes | ref: 8 bytes
  *               | if `HAS_CLIENT`: client id: 8 bytes | sequence: 8 bytes | lowest unacknowledged: 8 bytes
@@ -36,16 +37,17 @@ const HEAD_BYTES = 26;
 const CLIENT_BYTES = 24;
 const USER_BYTES = 8;
 
-/** The most requests in a group. */
+/** The maximum number of requests in a group. */
 export const GROUP_REQUESTS_MAX = 2_048;
-/** The most bytes in a group. */
+/** The maximum size of a group, in bytes. */
 export const GROUP_BYTES_MAX: number = 1 << 20;
-/** From this length on, an entry of its own costs less than a copy into a group. */
+/** From this length on, a separate entry costs less than a copy into a group. */
 const ALONE_BYTES = 16 << 10;
 
 /**
- * Whether a command may share an entry with others. `bytes` is the length of its envelope. The callers of the other
- * commands wait until the whole entry is applied. So the command must be quick, and write no more than its own length.
+ * Whether a command may be batched into one entry with others. `bytes` is the length of its envelope. The callers of
+ * the other commands wait until the whole entry is applied. So the command must be quick, and write no more than its
+ * own length.
  */
 export function mayShare(command: Command | RequestOp, bytes: number): boolean {
   if (bytes >= ALONE_BYTES) return false;
@@ -97,7 +99,7 @@ export function encodeEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8A
   return data;
 }
 
-/** An envelope, encoded and decoded. */
+/** An envelope in both forms, encoded and decoded. */
 export interface Sealed {
   readonly data: Uint8Array;
   readonly envelope: Envelope;
@@ -105,7 +107,7 @@ export interface Sealed {
 
 /**
  * Encodes a command for the log, and decodes it again. The proposer applies the decoded command, as all other members
- * do, even if the caller changes its request meanwhile. Throws `INVALID_REQUEST` for bytes that no member could decode.
+ * do, even if the caller mutates its request meanwhile. Throws `INVALID_REQUEST` for bytes that no member could decode.
  */
 export function sealEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): Sealed {
   try {
@@ -167,7 +169,7 @@ export function revokedLease(data: Uint8Array): LeaseId | undefined {
   return command.kind === "leaseRevoke" ? command.id : undefined;
 }
 
-/** Use `slab` only for entries of the log. The log frees them in the order of writing, and so frees whole slabs. */
+/** Use `slab` only for log entries. The log frees them in FIFO order, and so frees whole slabs. */
 export function encodeEntry(envelopes: readonly Uint8Array[], slab: Slab): Uint8Array {
   const [only] = envelopes;
   if (envelopes.length === 1) return slab.keep(only!);

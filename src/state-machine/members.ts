@@ -1,4 +1,4 @@
-/** The members as clients see them. Raft keeps its own configuration. */
+/** Cluster membership as clients see it. Raft keeps its own configuration. */
 import { StoreError } from "../base/errors.ts";
 import { compareIds, type MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -14,7 +14,7 @@ export class MemberStore {
   readonly #store: StateStore;
   readonly #hash: StateHash;
   readonly #byId = new Map<MemberId, Member>();
-  /** The ids of removed members. They may never be used again. */
+  /** The ids of removed members. They may never be reused. */
   readonly removed: Set<MemberId> = new Set();
   #list: readonly Member[] | undefined;
 
@@ -23,7 +23,7 @@ export class MemberStore {
     this.#hash = hash;
   }
 
-  /** Takes one record of the stored state. */
+  /** Loads one record from the persisted state. */
   load(record: MemberRecord): void {
     if (record.kind === "removed") this.removed.add(record.id);
     else this.#byId.set(record.member.id, record.member);
@@ -35,15 +35,15 @@ export class MemberStore {
     for (const member of founders) this.#save({ kind: "member", member });
   }
 
-  /** By id, ascending. */
+  /** Sorted by id, ascending. */
   list(): readonly Member[] {
     this.#list ??= [...this.#byId.values()].sort((a, b) => compareIds(a.id, b.id));
     return this.#list;
   }
 
   /**
-   * Applies a change, or throws and changes nothing (etcd-semantics 7.1). Returns the added member, if any. Looks only
-   * at replicated state, so all members decide alike (M6).
+   * Applies a change, or throws and changes nothing (etcd-semantics 7.1). Returns the added member, if any. Depends
+   * only on replicated state, so all members decide the same (M6).
    */
   apply(command: MembershipCommand | PublishCommand): Member | undefined {
     switch (command.kind) {

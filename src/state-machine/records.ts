@@ -1,6 +1,6 @@
 /**
- * How the state machine's records are encoded in the state database (docs/internals/file-format.md). Every value begins with the
- * version of its format. Integers are big-endian.
+ * The encoding of the state machine's records in the state database (docs/internals/file-format.md). Every value begins
+ * with its format version. Integers are big-endian.
  */
 import { ByteReader, ByteWriter, encode } from "../base/binary.ts";
 import { copyBytes, EMPTY, get32, LONG_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
@@ -18,7 +18,7 @@ import type { Alarm } from "../protocol/responses.ts";
 import type { StateHash } from "./state-hash.ts";
 import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
 
-/** The high half of a revision record's first byte is the format, the low half has the flags below. */
+/** The high nibble of a revision record's first byte is the format, the low nibble has the flags below. */
 const REVISION_FORMAT = 0x10;
 const TOMBSTONE = 0x01;
 const HAS_LEASE = 0x02;
@@ -206,12 +206,15 @@ function endOfKey(bytes: Uint8Array, at: number): number {
   return end;
 }
 
-/** The store's records in the state. Each write changes the state hash, and puts the key on a lease or takes it off. */
+/**
+ * The store's records in the state database. Each write updates the state hash, and attaches the key to a lease or
+ * detaches it.
+ */
 export class StateRecords implements RecordStore {
   readonly #store: StateStore;
   readonly #hash: StateHash;
   readonly #lessor: Lessor;
-  /** Records are dropped from memory in the order in which they were written, so they can share large buffers. */
+  /** Records are freed in the order in which they were written, so they can share large buffers. */
   readonly #slab = new Slab();
 
   constructor(store: StateStore, hash: StateHash, lessor: Lessor) {
@@ -273,7 +276,7 @@ export class StateRecords implements RecordStore {
     return record;
   }
 
-  /** A copy, because the program that embeds this member may change the bytes. */
+  /** A copy, because the application that embeds this member may change the bytes. */
   changeOf(main: number, record: RevisionRecord): Change {
     return decodeRevision(main, record.slice(), HEADROOM);
   }
@@ -323,7 +326,7 @@ export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
   }));
 }
 
-/** Each write and each deletion changes the state hash. */
+/** Each write and each delete updates the state hash. */
 export class StateLeases implements LeaseRecords {
   readonly #store: StateStore;
   readonly #hash: StateHash;
@@ -375,14 +378,14 @@ export function decodeAlarm(key: Uint8Array, bytes: Uint8Array): Alarm {
   });
 }
 
-/** How a client's write ended. The numbers are on disk: only append. */
+/** The form in which the result of a client's write is cached. The numbers are on disk: only append. */
 export const FORM = {
   /** A put whose result is only its revision. */
   put: 1,
   result: 2,
-  /** The repeated write must get the same refusal. */
+  /** The write was rejected. A retry must get the same error. */
   refused: 3,
-  /** The write was applied, but its result was too long or is no longer kept. */
+  /** The write was applied, but its result was too large or has been evicted. */
   dropped: 4,
 } as const;
 export type Form = (typeof FORM)[keyof typeof FORM];
@@ -395,25 +398,25 @@ export interface OperationRecord {
   /** The position of the request within that entry. */
   readonly position: number;
   readonly form: Form;
-  /** 0 for a refusal. */
+  /** 0 for a rejected write. */
   readonly revision: number;
-  /** Set for a result or a refusal. */
+  /** Set for a result or an error. */
   readonly bytes: Uint8Array | undefined;
 }
 
 export interface ClientRecord {
   readonly id: number;
-  /** The number of the user that registered it. Results are for this user alone. */
+  /** The number of the user that registered the client. Only this user gets the cached results. */
   readonly user: number;
   /** The last entry with a request of this client. */
   readonly lastIndex: number;
   /** The position of the client's last request within that entry. */
   readonly lastPosition: number;
-  /** The highest number of a write so far; 0 before the first write. */
+  /** The highest sequence number so far; 0 before the first write. */
   readonly lastSequence: number;
-  /** The client has acknowledged the results of its writes below this number. */
+  /** The client has acknowledged the results of its writes below this sequence number. */
   readonly lowest: number;
-  /** By sequence, ascending. */
+  /** Sorted by sequence number, ascending. */
   readonly operations: readonly OperationRecord[];
 }
 
@@ -431,7 +434,7 @@ const OPERATION_BYTES = 27;
  *    client      version: 1 byte | user: 8 bytes | last index: 8 bytes | last position: 2 bytes
  *                | last sequence: 8 bytes | lowest: 8 bytes | number of operations: 4 bytes | operations
  *    operation   sequence: 8 bytes | index: 8 bytes | position: 2 bytes | form: 1 byte | revision: 8 bytes
- *                | for a result or a refusal, its length: 4 bytes | and its bytes
+ *                | for a result or an error, its length: 4 bytes | and its bytes
  */
 export function encodeClient(client: ClientRecord): Uint8Array {
   return encode(writeClient, client);
@@ -520,7 +523,7 @@ export function decodeCluster(bytes: Uint8Array): ClusterId {
   return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
 }
 
-/** The id of a removed member may never be used again. */
+/** The id of a removed member may never be reused. */
 export type MemberRecord =
   | { readonly kind: "member"; readonly member: Member }
   | { readonly kind: "removed"; readonly id: MemberId };
@@ -566,7 +569,7 @@ export function decodeMember(key: Uint8Array, bytes: Uint8Array): MemberRecord {
   });
 }
 
-/** Without a `DataView`, because making one for each record would be slow. */
+/** Avoids a `DataView`, because allocating one for each record would be slow. */
 function counterAt(bytes: Uint8Array, at: number): number {
   const high = get32(bytes, at);
   if (high > 0x1f_ffff) throw malformed("a counter out of range");

@@ -1,7 +1,7 @@
 /**
- * The size of a cached response, as 0.1.0 encodes it. The size decides whether a client session keeps the response, and
- * the state hash covers it. So it must be the same in every release. Do not change it when a response gets a new field
- * or another encoding: members of two releases would then have different state hashes for ever.
+ * The size of a cached response, as 0.1.0 encodes it. The size decides whether a client session caches the response,
+ * and the state hash covers it. So it must be the same in every release. Do not change it when a response gets a new
+ * field or another encoding: the state hashes of members of two releases would then diverge permanently.
  */
 import { NO_LEASE } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";

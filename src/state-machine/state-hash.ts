@@ -1,6 +1,6 @@
 /**
- * A chained hash of everything replicated: equal on all members at the same applied index, also after restarts and
- * compactions. It finds members that diverged, but does not protect against forged states.
+ * The state hash: a chained hash of everything replicated. It is equal on all members at the same applied index, also
+ * after restarts and compactions. It detects members that diverged, but does not protect against forged states.
  */
 
 /** Up to this many bytes, reading without a `DataView` is faster. */
@@ -21,7 +21,7 @@ function mixB(b: number, word: number): number {
 
 const NOTHING = new DataView(new ArrayBuffer(0));
 
-/** Hashing takes about 1 ns for each byte. */
+/** Hashing takes about 1 ns per byte. */
 export class StateHash {
   /** The two halves of the hash, as signed 32-bit integers. */
   a: number;
@@ -52,7 +52,10 @@ export class StateHash {
     this.word(value >>> 0);
   }
 
-  /** Hashes the bytes from `from` on. The length goes first, so that no two sequences of byte strings look alike. */
+  /**
+   * Hashes the bytes from `from` on. The length goes first, so that no two sequences of byte strings give the same
+   * input.
+   */
   bytes(bytes: Uint8Array, from: number = 0): void {
     const length = bytes.length - from;
     this.word(length);
@@ -66,7 +69,7 @@ export class StateHash {
     if (whole < bytes.length) this.word(rest);
   }
 
-  /** Hashes two words in each step. Returns the index of the first byte that is left: up to 7 remain. */
+  /** Hashes two words in each step. Returns the index of the first remaining byte: up to 7 remain. */
   #long(bytes: Uint8Array, from: number): number {
     if (this.#memory.buffer !== bytes.buffer) this.#memory = new DataView(bytes.buffer);
     const memory = this.#memory;

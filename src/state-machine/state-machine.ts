@@ -71,12 +71,12 @@ import {
 import { StateHash } from "./state-hash.ts";
 import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
 
-/** Memory for the newest changes, from which watches read. */
+/** Memory for the most recent changes, which watches read. */
 const HISTORY_BYTES = 8 << 20;
 /** Memory for the results of one transaction. A single range has no limit. */
 const TXN_RESULT_BYTES = 32 << 20;
 
-/** Far more entries than are applied while members ask each other. */
+/** Far more entries than are applied while members exchange their state hashes. */
 const MARKED_EVERY = 4_096;
 /** Revision 1, never compacted, nothing hashed. */
 const EMPTY_META: MachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
@@ -85,7 +85,7 @@ export interface MachineOptions {
   readonly store: StateStore;
   /** The last entry that `store` contains. */
   readonly applied: { readonly index: LogIndex; readonly term: Term };
-  /** Bytes that `Machine.history` may take. Default 8 MiB. */
+  /** Memory limit of `Machine.history`, in bytes. Default 8 MiB. */
   readonly historyBytes?: number | undefined;
   /** Only tests set these limits, because they must be the same on all members. */
   readonly clientSessionLimits?: ClientSessionLimits | undefined;
@@ -94,27 +94,27 @@ export interface MachineOptions {
 export interface MachineEntry {
   readonly index: LogIndex;
   readonly term: Term;
-  /** Empty in the first entry of a leader. */
+  /** Empty in the no-op entry that a new leader appends. */
   readonly data: Uint8Array;
   /** The decoded `data`, if the proposer has it already. */
   readonly envelopes?: readonly Envelope[] | undefined;
   /**
-   * Whether a caller on this member waits for the result. Without a caller, only the results of numbered writes are
-   * built.
+   * Whether a caller on this member waits for the result. Without a caller, results are built only for writes with a
+   * sequence number.
    */
   readonly wanted: (envelope: Envelope) => boolean;
 }
 
 /**
- * All members agree whether a request was refused. An error with outcome "applied" is no refusal. Other members may
- * have no such error, because only a member whose caller waits builds the whole result.
+ * All members agree whether a request was rejected. An error with the outcome "applied" is not a rejection. Other
+ * members may have no such error, because only a member whose caller waits builds the whole result.
  */
 export interface Applied {
   readonly index: LogIndex;
   readonly term: Term;
-  /** The place of the request within its entry, from 0. */
+  /** The position of the request within its entry, from 0. */
   readonly position: number;
-  /** No other request of this entry follows. */
+  /** This is the last request of its entry. */
   readonly isLast: boolean;
   /** Undefined in an empty entry. */
   readonly envelope: Envelope | undefined;
@@ -127,7 +127,7 @@ export interface SlicedRead<R> {
   step(budget: number): R | undefined;
   /** The steps that the last call of `step` took. */
   readonly usedSteps: number;
-  /** The memory of the partial result. */
+  /** The memory that the partial result holds. */
   readonly heldBytes: number;
   close(): void;
 }
@@ -140,19 +140,19 @@ export interface HashKvRead extends SlicedRead<HashKvResult> {
 export interface MachineMetrics extends Readonly<OperationCounts> {
   /** Keys that exist now. */
   readonly keys: number;
-  /** Memory that all keys take, deleted ones too until a compaction drops them. */
+  /** Memory of all keys, including deleted ones until a compaction removes them. */
   readonly keyBytes: number;
   /** Leases that exist now. */
   readonly leases: number;
   readonly clientSessions: ClientSessionMetrics;
 }
 
-/** The records of the first members, from this member's options. The first entry of the log replaces them. */
+/** The records of the initial members, from this member's options. The first entry of the log replaces them. */
 export function memberRecords(members: readonly Member[]): (readonly [key: Uint8Array, value: Uint8Array])[] {
   return members.map((member) => [memberKey(member.id), encodeMember({ kind: "member", member })]);
 }
 
-/** Builds the machine from the records of a state, which must come in the order of their keys. */
+/** Rebuilds the state machine from the persisted records, which must come in key order. */
 export class MachineLoader {
   readonly #keys: KeyIndex;
   #liveKeys = 0;
@@ -172,7 +172,7 @@ export class MachineLoader {
   }
 
   /**
-   * Takes one record, and copies what it needs. Ignores records of other parts of the state. Throws `STATE_CORRUPT` or
+   * Loads one record, and copies what it needs. Ignores records of other parts of the state. Throws `STATE_CORRUPT` or
    * `FORMAT_TOO_NEW`.
    */
   record(key: Uint8Array, value: Uint8Array): void {
@@ -216,7 +216,7 @@ export class MachineLoader {
     return this.finishInSlices(options, { left: Infinity }).next().value as Machine;
   }
 
-  /** Works in slices, because a million keys take seconds. */
+  /** Time-sliced, because a million keys take seconds. */
   *finishInSlices(options: MachineOptions, budget: Budget): Slices<Machine> {
     const leases = yield* this.#joinLeases(budget);
     const clientSessions = yield* loadClientSessions(this.#clients, budget);
@@ -275,11 +275,11 @@ export class Machine {
   readonly lessor: Lessor;
   readonly clientSessions: ClientSessions;
   readonly users: Users;
-  /** Who may do what, as of the last applied entry. */
+  /** Authorization, as of the last applied entry. */
   readonly access: Access;
   /**
-   * The id by which clients know the cluster. Each beginning of a cluster has its own, so clients notice when the data
-   * was thrown away. `NO_CLUSTER` until the first entry of the log is applied. Until then, no key can have changed.
+   * The id by which clients know the cluster. Each bootstrap has its own, so clients notice when the data was
+   * discarded. `NO_CLUSTER` until the first entry of the log is applied. Until then, no key can have changed.
    */
   clusterId: ClusterId;
   readonly #compactor: Compactor;
@@ -294,7 +294,7 @@ export class Machine {
     leasesRevoked: 0,
     leasesExpired: 0,
   };
-  /** How many steps the command may still take in this turn. Each call of `step` refills the budget. */
+  /** How many steps the command may still take in this event loop iteration. Each call of `step` refills the budget. */
   readonly budget: Budget = { left: 0 };
   #applied: { readonly index: LogIndex; readonly term: Term };
   /** The state hash after the last applied entry. */
@@ -303,15 +303,15 @@ export class Machine {
   #current: MachineEntry | undefined;
   /** The requests of the current entry. */
   #envelopes: readonly Envelope[] = [];
-  /** The position of the request that is applied now. */
+  /** The position of the request that is being applied. */
   #position = 0;
   #slices: Slices<Result> | undefined;
-  /** How large the result of the current request may be. */
+  /** The size limit for the result of the current request. */
   #room: ResultRoom = NOTHING;
   #isFresh = false;
   /**
-   * The user may not run the request. The client's session does not record this refusal, so the client can log in and
-   * repeat the request.
+   * The user may not run the request. The client session does not cache this rejection, so the client can authenticate
+   * and retry.
    */
   #isDenied = false;
 
@@ -377,12 +377,12 @@ export class Machine {
     return this.store.compactRevision;
   }
 
-  /** The newest changes by revision, for watches. */
+  /** The most recent changes by revision, for watches. */
   get history(): Store["history"] {
     return this.store.history;
   }
 
-  /** Undefined if the record is missing. Throws `STATE_CORRUPT` if it is damaged. */
+  /** Undefined if the record is missing. Throws `STATE_CORRUPT` if it is corrupt. */
   find(main: number, sub: number): Change | undefined {
     return this.#records.find(main, sub);
   }
@@ -397,7 +397,9 @@ export class Machine {
     return new StateHash(this.#hashA, this.#hashB).toString();
   }
 
-  /** `stateHash` after the last entry whose index is a multiple of 4,096, so that busy members can compare it too. */
+  /**
+   * `stateHash` after the last entry whose index is a multiple of 4,096, so that members can compare it under load too.
+   */
   marked: { readonly index: number; readonly hash: string } | undefined;
 
   get metrics(): MachineMetrics {
@@ -405,18 +407,18 @@ export class Machine {
     return { keys, keyBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
   }
 
-  /** By id, ascending. */
+  /** Sorted by id, ascending. */
   members(): readonly Member[] {
     return this.#members.list();
   }
 
-  /** The ids of removed members. They may never be used again. */
+  /** The ids of removed members. They may never be reused. */
   get removedMembers(): ReadonlySet<MemberId> {
     return this.#members.removed;
   }
 
   /**
-   * Begins the next entry, when the one before it is finished. The bytes of the entry must not change. Throws
+   * Starts to apply the next entry. The previous one must be finished. The bytes of the entry must not change. Throws
    * `FORMAT_TOO_NEW` if a newer release wrote it.
    */
   begin(entry: MachineEntry): void {
@@ -431,7 +433,7 @@ export class Machine {
 
   /**
    * Does about `budget` steps of one request. Returns `undefined` if the request is not finished: call again in a later
-   * turn of the event loop. The entry is finished when a result has `isLast`.
+   * iteration of the event loop. The entry is finished when a result has `isLast`.
    */
   step(budget: number): Applied | undefined {
     const entry = this.#current;
@@ -443,7 +445,7 @@ export class Machine {
       result = this.#work(budget);
       if (result === undefined) return undefined;
     } catch (thrown) {
-      // Any other error, such as a damaged record, must stop the member.
+      // Any other error, such as a corrupt record, must stop the member.
       if (!(thrown instanceof StoreError) || !REFUSALS.has(thrown.code)) throw thrown;
       error = thrown;
     }
@@ -487,7 +489,7 @@ export class Machine {
       const ending = { outcome, isCut: this.#room.exceeded, revision: this.store.revision };
       this.clientSessions.applied(envelope, index, position, this.#isFresh ? ending : undefined);
     }
-    // A refused request changes the hash too. So a member that missed the request has another hash.
+    // A rejected request changes the hash too. So a member that missed the request has a different hash.
     hash.number(index);
     hash.number(term);
     // Position 0 is left out, so that an entry with one request has the same hash as in older releases.
@@ -512,8 +514,8 @@ export class Machine {
   }
 
   /**
-   * Reads one key at once. Returns `undefined` if the request is for a range. Throws the errors of `startRange`. With
-   * `own` the result is a copy. Otherwise its bytes belong to the state, and must not be changed.
+   * Reads one key synchronously. Returns `undefined` if the request is for a range. Throws the errors of `startRange`.
+   * With `own` the result is a copy. Otherwise its bytes belong to the state, and must not be changed.
    */
   rangeOne(request: RangeRequest, own: boolean = false): RangeResult | undefined {
     if (!isOneKey(request)) return undefined;
@@ -525,7 +527,7 @@ export class Machine {
   }
 
   /**
-   * Begins to read a range. Its revision stays readable until the result or `close`. Throws `COMPACTED` (details:
+   * Starts a range read. Its revision stays pinned until the result or `close`. Throws `COMPACTED` (details:
    * `compactRevision`) or `FUTURE_REVISION` at once. `step` throws `RESPONSE_TOO_LARGE`.
    */
   startRange(request: RangeRequest): RangeRead {
@@ -538,8 +540,8 @@ export class Machine {
   }
 
   /**
-   * Begins a read of the folders and keys below a prefix. Leaves out keys that the user may not read. Throws the errors
-   * of `startRange`.
+   * Starts a read of the children (folders and keys) of a prefix. Omits keys that the user may not read. Throws the
+   * errors of `startRange`.
    */
   startLevel(request: LevelRequest, user: number): SlicedRead<LevelResult> {
     const store = this.store;
@@ -550,7 +552,7 @@ export class Machine {
     return read(store.pin(at), (budget) => level(store, request, at, current, spans, budget));
   }
 
-  /** Begins a read-only transaction at the current revision. `step` throws its errors. */
+  /** Starts a read-only transaction at the current revision. `step` throws its errors. */
   startTxnRead(request: TxnRequest): TxnRead {
     const store = this.store;
     const at = store.revision;
@@ -577,7 +579,7 @@ export class Machine {
   }
 
   #begin(id: ClusterId, founders: readonly Member[]): void {
-    // An earlier leader may have begun the cluster, and lost its leadership before anybody knew that.
+    // An earlier leader may have bootstrapped the cluster, and lost its leadership before any member knew that.
     if (this.clusterId !== NO_CLUSTER) return;
     this.clusterId = id;
     const record = encodeCluster(id);
@@ -600,15 +602,15 @@ export class Machine {
   }
 
   /**
-   * Removes compacted records for about `budget` steps. Returns true when none are left. Records that a read still
-   * needs stay until the read has ended.
+   * Removes compacted records for about `budget` steps. Returns true when none are left. Records that a read has pinned
+   * stay until the read has finished.
    */
   compactStep(budget: number): boolean {
     return this.#compactor.step(budget);
   }
 }
 
-/** The errors with which a command may end. Any other error while an entry is applied stops the member. */
+/** The errors with which a command may fail. Any other error while an entry is applied stops the member. */
 export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "COMPACTED",
   "FUTURE_REVISION",
@@ -643,8 +645,8 @@ export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 /**
- * How large the result of a request may be on this member. Every member builds the result of a numbered write, because
- * the client may repeat the write at any member.
+ * The size limit for the result of a request on this member. Every member builds the result of a write with a sequence
+ * number, because the client may retry the write on any member.
  */
 function roomFor({ clientId, command }: Envelope, wanted: boolean): ResultRoom {
   if (wanted && command.kind === "txn") return new ResultRoom(TXN_RESULT_BYTES);
@@ -652,7 +654,10 @@ function roomFor({ clientId, command }: Envelope, wanted: boolean): ResultRoom {
   return clientId === 0 ? NOTHING : new ResultRoom(BUILT_BYTES_MAX);
 }
 
-/** If a committed entry cannot be read, the member must stop: without it, this member would differ from the others. */
+/**
+ * If a committed entry cannot be decoded, the member must stop: if it skipped the entry, it would diverge from the
+ * others.
+ */
 function decoded(entry: MachineEntry): readonly Envelope[] {
   try {
     return decodeEntry(entry.data);
@@ -683,7 +688,9 @@ function lowestRevision(txn: TxnRequest, current: number): number {
   return lowest;
 }
 
-/** Throws `RESPONSE_TOO_LARGE` instead of an answer that would break the caller's connection, or fill the memory. */
+/**
+ * Throws `RESPONSE_TOO_LARGE` instead of a response that would break the caller's connection, or exhaust the memory.
+ */
 function* whole<R>(room: ResultRoom, slices: Slices<R>): Slices<R> {
   const result = yield* slices;
   if (!room.exceeded) return result;

@@ -1,8 +1,8 @@
 import type { RevisionRecord } from "../base/large-record.ts";
 
 /**
- * Keeps the machine's records between restarts. Writes go to memory, and a flush saves them together with the applied
- * index. `storage/state-backend.ts` implements this.
+ * Persists the state machine's records across restarts. Writes go to memory, and a flush persists them together with
+ * the applied index. `storage/state-backend.ts` implements this.
  */
 export interface StateStore {
   /**
@@ -20,12 +20,12 @@ export interface StateStore {
   /** Like `readRevision`, but the bytes may end before the value of a `LongRecord`, which saves reading that value. */
   readRevisionHead(main: number, sub: number): Uint8Array | undefined;
   /**
-   * The revision must be higher than all before. The record begins with `HEADROOM` bytes for the checksum, and must not
-   * change afterwards. If the value of a `LongRecord` is a part of a log entry, it is not written again.
+   * The revision must be higher than all earlier ones. The record begins with `HEADROOM` bytes for the checksum, and
+   * must not change afterwards. If the value of a `LongRecord` is part of a log entry, it is not written again.
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void;
   checksum(bytes: Uint8Array): number;
-  /** Removes a revision. `bytes` is its length, with `HEADROOM`. */
+  /** Removes a revision. `bytes` is its length, including `HEADROOM`. */
   dropRevision(main: number, sub: number, bytes: number): void;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Stores consecutive revisions of keys together in one LevelDB record, a *block* (docs/internals/decisions/0022). Each LevelDB
- * record costs time, and its length hardly matters.
+ * Blocks of revisions: consecutive revisions of keys are stored together in one LevelDB record, a *block*
+ * (docs/internals/decisions/0022). Each LevelDB record costs time, and its length hardly matters.
  *
  *    block  key    the key of its first revision | `BY_MAIN` or `BY_SUB`, perhaps plus `REFERS`: 1 byte
  *           value  checksum: 4 bytes | for each revision, its length: 4 bytes | payload
@@ -9,8 +9,9 @@
  *
  * A removed revision has the length `GONE` and no payload.
  *
- * A block has no gaps, so a revision is found by counting. Dropped revisions first stay in the block, and its note
- * marks them. When at least half of the stored revisions are dropped, the block is written again without them.
+ * A block has no gaps, so a revision is found by counting. Dropped revisions first stay in the block, and are marked in
+ * its *note*, a deletion bitmap. When at least half of the stored revisions are dropped, the block is rewritten without
+ * them.
  */
 import { get32, put32, toByteString } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -21,38 +22,43 @@ import { RECORD_CRC_BYTES, roomyRecord, sealInPlace } from "./state-record.ts";
 
 /** The key space of notes. It sorts before the revisions, so that a scan reads the note before its block. */
 const NOTE_SPACE = 0x00;
-/** The most bytes of a block. To read one revision, the whole block is read, so longer blocks would slow reads down. */
+/**
+ * The maximum size of a block. To read one revision, the whole block is read, so larger blocks would slow reads down.
+ */
 const BLOCK_BYTES = 8 << 10;
-/** A revision with a longer record is stored by itself. */
+/** A revision with a larger record is stored by itself. */
 export const LONG_RECORD: number = BLOCK_BYTES / 4;
 /**
  * Fewer revisions than this are stored one by one, because each block needs an object in memory. But only a block can
- * refer to values outside the database.
+ * point into the value log.
  */
 const FEW = 4;
-/** Stands in place of the length of a revision that was removed from its block. */
+/** Replaces the length of a revision that was removed from its block. */
 const GONE = 0xffff_ffff;
-/** Added to the length of a revision if its record ends with the place of its value (value-log.ts), not with the value. */
+/**
+ * Added to the length of a revision if its record ends with a pointer into the value log (value-log.ts), not with the
+ * value.
+ */
 const APART = 0x8000_0000;
 
-/** Whether the value of this revision is stored outside the database. `record` is from a block. */
+/** Whether the value of this revision is in the value log, outside the database. `record` is from a block. */
 export function isApart(record: Uint8Array): boolean {
   return get32(record, 0) >= APART;
 }
 
-/** The step from one revision of a block to the next: the main revision rises by one, or the sub revision does. */
+/** The step from one revision of a block to the next: the main revision increases by one, or the sub revision does. */
 const BY_MAIN = 1;
 const BY_SUB = 2;
 type Step = typeof BY_MAIN | typeof BY_SUB;
-/** Added to the step in a block's key if values of the block are stored outside the database. */
+/** Added to the step in a block's key if values of the block are in the value log. */
 const REFERS = 2;
 
-/** The facts about a block that are kept in memory. */
+/** The metadata of a block that is kept in memory. */
 export class Block {
   readonly main: number;
   readonly sub: number;
   readonly #step: Step;
-  /** Values of this block are stored outside the database. */
+  /** Values of this block are in the value log. */
   readonly refers: boolean;
   readonly count: number;
   /** The checksum of the stored record. */
@@ -89,12 +95,12 @@ export class Block {
     return key;
   }
 
-  /** The record of the note, with room for its checksum. */
+  /** The record of the note, with headroom for its checksum. */
   get note(): Uint8Array {
     return roomyRecord(this.#dropped ?? new Uint8Array(0));
   }
 
-  /** The place of a revision in the block. -1 if it is not in this block. */
+  /** The slot of a revision in the block. -1 if it is not in this block. */
   placeOf(main: number, sub: number): number {
     const byMain = this.#step === BY_MAIN;
     // With `BY_MAIN`, all revisions of a block have the same sub revision. With `BY_SUB`, they have the same main one.
@@ -168,12 +174,12 @@ export function recordIn(stored: Uint8Array, place: number): Uint8Array {
   return stored.subarray(from, endOf(stored, from));
 }
 
-/** Splits blocks into their revisions. It must get the records of a database in the order of their keys. */
+/** Splits blocks into their revisions. It must get the records of a database in key order. */
 export class Unpacker {
   readonly blocks: Block[] = [];
   readonly #notes = new Map<string, Uint8Array>();
 
-  /** Whether this is a block that has all its values, and of which no revision was dropped. */
+  /** Whether this is a block that holds all its values inline, and of which no revision was dropped. */
   isWhole(key: Uint8Array): boolean {
     if (key[0] !== REVISION_SPACE || key.length !== BLOCK_KEY_BYTES || key[REVISION_KEY_BYTES]! > REFERS) return false;
     return this.#notes.size === 0 || !this.#notes.has(toByteString(key.subarray(1)));
@@ -181,7 +187,8 @@ export class Unpacker {
 
   /**
    * Returns false if the record is neither a block nor a note. The caller has verified its checksum. `visit` gets a
-   * view of each revision that the block holds. The view begins with room for a checksum, and `visit` may change it.
+   * view of each revision that the block holds. The view begins with headroom for a checksum, and `visit` may change
+   * it.
    */
   take(
     key: Uint8Array,
@@ -238,8 +245,8 @@ export class Packer {
   }
 
   /**
-   * `record` begins with room for its checksum. With `apart`, the value is stored elsewhere: `record` ends with the
-   * value's place, and must not be longer than `LONG_RECORD`.
+   * `record` begins with headroom for its checksum. With `apart`, the value is in the value log: `record` ends with a
+   * pointer to it, and must not be longer than `LONG_RECORD`.
    */
   add(main: number, sub: number, record: Uint8Array, apart: boolean = false): void {
     if (record.length > LONG_RECORD) {
@@ -266,7 +273,7 @@ export class Packer {
     this.blocks.push(block);
   }
 
-  /** Writes the revisions gathered so far. */
+  /** Writes the revisions buffered so far. */
   end(): void {
     const stored = this.#bytes.subarray(0, this.#length);
     const block = new Block(this.#main, this.#sub, this.#step, this.#count, this.#hasApart);

@@ -1,4 +1,4 @@
-/** The errors for damaged data: what is damaged, and where. replica/bootstrap.ts adds what to do about it. */
+/** Corruption errors: what is corrupt, and where. replica/bootstrap.ts adds the recovery instructions. */
 import { type ErrorDetails, StoreError } from "../base/errors.ts";
 
 export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {
@@ -24,10 +24,7 @@ export function tooNew(what: string, version: number, known: number): StoreError
   });
 }
 
-/**
- * If a disk error says that files are missing or damaged, returns `corrupt(...)` instead. Returns other errors
- * unchanged.
- */
+/** If a disk error reports missing or corrupt files, returns `corrupt(...)` instead. Returns other errors unchanged. */
 export function asDamage(error: unknown, corrupt: typeof walCorrupt, where: string): unknown {
   if (!StoreError.is(error, "DISK_FAILED")) return error;
   const reason = error.details.reason;

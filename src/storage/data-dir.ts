@@ -1,7 +1,7 @@
 /**
- * The directory of one member: its log (`wal/`, `tail`), its state (`state-<generation>/`) and long values (`values/`).
- * If `wal` does not exist, there is no member. If anything is missing that the member has acknowledged, the directory
- * does not open. Until `close`, a lock keeps other processes away.
+ * The data directory of one member: its WAL (`wal/`, `tail`), its state (`state-<generation>/`) and its value log
+ * (`values/`). If `wal` does not exist, there is no member. If anything is missing that the member has acknowledged,
+ * the directory does not open. Until `close`, a lock keeps other processes out.
  */
 import { type LogIndex, logIndex, type MemberId, type Term, term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -43,24 +43,22 @@ export interface DataDir {
   /** The state at opening. A snapshot that is installed later replaces it. */
   readonly state: StateBackend;
   readonly recovered: Recovered;
-  /** Closes the log and `state`, and releases the lock. Safe to call twice. */
+  /** Closes the WAL and `state`, and releases the lock. Idempotent. */
   close(): Promise<void>;
 }
 
 export interface CreateOptions {
-  /** The first start raises its `incarnation` by one. */
+  /** The first start increments its `incarnation`. */
   readonly identity: MemberIdentity;
-  /** The first configuration. It goes into the first record of the log. The state has its own copy in `seed`. */
+  /** The initial configuration. It goes into the first WAL record. The state has its own copy in `seed`. */
   readonly conf: ConfState;
   /** The log begins after this entry, as if a snapshot ended there. Default: index 0, term 0. */
   readonly base?: { readonly index: LogIndex; readonly term: Term };
-  /**
-   * Members that have data from the beginning. If one of them comes back with an empty directory, it has lost its data.
-   */
+  /** Members that have data from the start. If one of them comes back with an empty directory, it has lost its data. */
   readonly noted?: readonly MemberId[];
-  /** The first records of the state. */
+  /** The initial records of the state. */
   readonly seed?: readonly StateRecord[];
-  /** More records, if the member does not begin empty. Their keys must differ from those in `seed`. */
+  /** More records, if the member does not start empty. Their keys must differ from those in `seed`. */
   readonly records?: AsyncIterable<StateRecord>;
   readonly checksum: Checksum;
 }
@@ -70,14 +68,14 @@ export interface OpenOptions {
   readonly lock?: DiskLock | undefined;
   readonly checksum: Checksum;
   readonly log?: Logger;
-  /** Times the synchronous writes for `wal.onFsync`. */
+  /** Measures the fsync latency for `wal.onFsync`. */
   readonly clock?: Clock;
-  /** The size at which a segment of the log is full. Default `SEGMENT_BYTES`. */
+  /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
 }
 
 /**
- * Whether there is a member in the directory. The answer is "present" also if its data is damaged or incomplete: only a
+ * Whether there is a member in the directory. Returns "present" also if its data is corrupt or incomplete: only a
  * directory in which no member was ever created may count as empty. Changes nothing.
  */
 export async function probeDataDir(disk: Disk): Promise<"empty" | "present"> {
@@ -97,13 +95,13 @@ export async function leftoversOfCreation(disk: Disk): Promise<readonly string[]
   return left.filter((name) => names.includes(name));
 }
 
-/** Removes `leftoversOfCreation`. The caller must have the disk's lock, and `probeDataDir` must say "empty". */
+/** Removes `leftoversOfCreation`. The caller must hold the disk's lock, and `probeDataDir` must return "empty". */
 export async function clearCreation(disk: Disk): Promise<void> {
   for (const name of await leftoversOfCreation(disk)) await disk.remove(name);
 }
 
 /**
- * Creates the directory of a member. The caller must have taken the disk's lock, and then have got "empty" from
+ * Creates the data directory of a member. The caller must have taken the disk's lock, and then have got "empty" from
  * `probeDataDir`. After a crash at any step the directory is empty or complete.
  */
 export async function createDataDir(disk: Disk, options: CreateOptions): Promise<void> {
@@ -146,9 +144,9 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
 }
 
 /**
- * Opens and verifies the directory of a member, and saves its new incarnation. Throws `WAL_CORRUPT`, `STATE_CORRUPT`,
- * `DATA_DIR_IN_USE` or `FORMAT_TOO_NEW`, and then keeps the member's data as it was. The records of the state are
- * verified later, by the `scan` that every start runs.
+ * Opens and verifies the data directory of a member, and persists its new incarnation. Throws `WAL_CORRUPT`,
+ * `STATE_CORRUPT`, `DATA_DIR_IN_USE` or `FORMAT_TOO_NEW`, and then leaves the member's data unchanged. The records of
+ * the state are verified later, by the `scan` that every start runs.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
   const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES } = options;
@@ -172,8 +170,8 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     await removeLeftovers(disk, walState.generation, log);
     await clearLeftovers(place, segments);
     const wal = new Wal(new Segments({ ...place, values }, segments), tail, values, walState, checksum, clock);
-    // The log closes its segments and `tail` itself. Close `values` last: until then, a flush may write values, and the
-    // log may hand over a segment.
+    // The WAL closes its segments and `tail` itself. Close `values` last: until then, a flush may write values, and the
+    // WAL may hand over a segment.
     opened = [{ close: () => closeAll([state, wal]).finally(() => values.close()) }];
     await wal.begin(walState.identity.incarnation + 1);
     let closed: Promise<void> | undefined;
@@ -188,7 +186,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
       },
     };
   } catch (error) {
-    // Errors of closing are ignored, because the first failure is the reason.
+    // Ignore errors of closing, because the first failure is the cause.
     await close().catch(() => {});
     throw error;
   }

@@ -1,16 +1,20 @@
 /**
- * Counts the records in each key space of the state, and adds up their checksums. The key space is the first byte of
- * the key. If LevelDB loses a table, all other records are intact, and only these numbers show the loss.
+ * Key space checksums: counts the records in each key space of the state, and adds up their checksums. The key space is
+ * the first byte of the key. If LevelDB loses a table, all other records are intact, and only these numbers reveal the
+ * loss.
  */
 import { get32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 
 /**
- * The key space of revisions. For these records, the sum has the numbers of the revisions instead of the checksums. This
- * is enough, because the record of a revision never changes.
+ * The key space of revisions. For these records, the sum adds up the revision numbers instead of the checksums. This is
+ * enough, because the record of a revision never changes.
  */
 export const REVISION_SPACE = 0x01;
 export const REVISION_KEY_BYTES = 13;
-/** Blocks (blocks.ts) have longer keys in the same space. As they can be rewritten, they are counted apart. */
+/**
+ * Blocks (blocks.ts) have longer keys in the same space. As they can be rewritten, they are counted separately from
+ * single revisions.
+ */
 export const BLOCK_KEY_BYTES = 14;
 const BLOCKS = 0x08;
 /** Sums are taken modulo this, so that a `number` is exact. */
@@ -36,7 +40,7 @@ export class Tally {
     this.#change(spaceOf(key), crc, -1);
   }
 
-  /** Remembers this revision if it is higher than all before. Otherwise returns false. */
+  /** Records this revision as the highest, if it is higher than all earlier ones. Otherwise returns false. */
   rise(main: number, sub: number): boolean {
     if (main < this.highestMain || (main === this.highestMain && sub <= this.highestSub)) return false;
     this.highestMain = main;
@@ -52,7 +56,7 @@ export class Tally {
     return copy;
   }
 
-  /** The first difference from `found`, in words. `undefined` if there is none. */
+  /** Describes the first difference from `found`. `undefined` if there is none. */
   differs(found: Tally): string | undefined {
     for (const space of new Set([...this.#spaces.keys(), ...found.#spaces.keys()])) {
       const should = this.#spaces.get(space) ?? { count: 0, sum: 0 };

@@ -1,4 +1,7 @@
-/** Reads from a database, and closes the iterator: at the end, after an error, or if the caller stops early. */
+/**
+ * Iterator helpers with read-ahead. They read from a database, and close the iterator: at the end, after an error, or
+ * if the caller stops early.
+ */
 import type { DatabaseIterator } from "../platform/disk.ts";
 
 type StoredPairs = Awaited<ReturnType<DatabaseIterator["next"]>>;
@@ -11,7 +14,7 @@ export async function firstPair(iterator: DatabaseIterator): Promise<StoredPairs
   }
 }
 
-/** Reads all pairs in batches. It fetches the next batch while the caller uses the current one. */
+/** Reads all pairs in batches. It prefetches the next batch while the caller uses the current one. */
 export async function* readAhead(
   iterator: DatabaseIterator,
   count: number,
@@ -21,7 +24,7 @@ export async function* readAhead(
       const pairs = await next;
       if (pairs.length === 0) return;
       next = iterator.next(count);
-      // If the caller stops before this batch, nobody needs its error.
+      // If the caller stops before this batch, its error does not matter.
       next.catch(() => {});
       yield pairs;
     }

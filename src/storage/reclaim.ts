@@ -1,8 +1,8 @@
 /**
- * Gives the space of dropped revisions back to the disk. LevelDB frees that space only when it rewrites the range of
- * keys around them. New revisions come after all old ones, so LevelDB may never rewrite an old range by itself. This
- * file counts the bytes that revisions need in each range, compares them with LevelDB's files, and has the wasteful
- * ranges rewritten.
+ * Space reclamation in LevelDB: frees the disk space of dropped revisions. LevelDB frees that space only when it
+ * compacts (rewrites) the key range around them. New revisions sort after all old ones, so LevelDB may never rewrite an
+ * old range by itself. This file counts the live bytes in each range, compares them with LevelDB's files, and triggers
+ * a manual compaction of the wasteful ranges.
  */
 import type { Database } from "../platform/disk.ts";
 import { revisionKey } from "./revision-list.ts";
@@ -16,10 +16,10 @@ const TOLERATED_SHARE = 1.5;
 const TOLERATED_BYTES = 20 << 20;
 /** Replaces `TOLERATED_BYTES` when a single range is checked: half of a LevelDB table. */
 const RANGE_TOLERATED_BYTES = 1 << 20;
-/** How many keys `rewrite` deletes in a slice: several for each LevelDB table in it. */
+/** How many tombstones `rewrite` writes in a slice: several for each LevelDB table in it. */
 const MARKS = 256;
 
-/** Whether a database is so much larger than its records that `Space.reclaim` should look through it. */
+/** Whether a database is so much larger than its records (space amplification) that `Space.reclaim` should scan it. */
 export function isWasteful(diskBytes: number, recordBytes: number): boolean {
   return diskBytes > TOLERATED_SHARE * recordBytes + TOLERATED_BYTES;
 }
@@ -27,7 +27,7 @@ export function isWasteful(diskBytes: number, recordBytes: number): boolean {
 export class Space {
   /** The first revision of each range, ascending. */
   readonly #from: number[] = [0];
-  /** For each range, the bytes of its revisions that are still needed. */
+  /** For each range, the bytes of its live revisions. */
   readonly #bytes: number[] = [0];
 
   /** Counts a new revision. Revisions must come in ascending order. */
@@ -52,11 +52,11 @@ export class Space {
   }
 
   /**
-   * Has the wasteful ranges below revision `end` rewritten, slice by slice. Stops and returns false as soon as `goesOn`
+   * Rewrites the wasteful ranges below revision `end`, slice by slice. Stops and returns false as soon as `goesOn`
    * returns false. One call at a time.
    */
   async reclaim(database: Database, end: number, goesOn: () => boolean): Promise<boolean> {
-    // `storedBytes` counts only tables. Compacting an empty range makes LevelDB write its memory to tables.
+    // `storedBytes` counts only tables. Compacting an empty range makes LevelDB flush its memtable to tables.
     await database.compact(revisionKey(0, 0), revisionKey(0, 0));
     for (let i = 0; i < this.#from.length; i++) {
       const to = Math.min(end, this.#from[i + 1] ?? end);
@@ -73,7 +73,7 @@ export class Space {
     return true;
   }
 
-  /** Joins neighbouring ranges that hold little, so that the number of ranges does not grow for ever. */
+  /** Merges neighbouring ranges that hold little, so that the number of ranges does not grow without bound. */
   #join(): void {
     let kept = 0;
     for (let i = 1; i < this.#from.length; i++) {
@@ -107,9 +107,9 @@ async function sliceEnd(database: Database, from: number, to: number): Promise<n
 }
 
 async function rewrite(database: Database, from: number, to: number): Promise<void> {
-  // If LevelDB compacted while a snapshot was open, its lowest level has both a record and its deletion. It rewrites
-  // that level only if a level above has newer keys in the range. So first write deletions of a few keys in the range.
-  // No record ever has these keys.
+  // If LevelDB compacted while a snapshot was open, its lowest level has both a record and its tombstone. It rewrites
+  // that level only if a level above has newer keys in the range. So first write tombstones for a few keys in the
+  // range. No record ever has these keys.
   const step = Math.max(1, Math.floor((to - from) / MARKS));
   const marks: { readonly kind: "del"; readonly key: Uint8Array }[] = [];
   for (let main = from; main < to; main += step) {

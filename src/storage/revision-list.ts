@@ -74,7 +74,8 @@ export function putRevisionKey(key: Uint8Array, main: number, sub: number): void
 }
 
 /**
- * The name of a revision in a `Map`: its main revision if its sub revision is 0, otherwise its key as a byte string.
+ * The key of a revision in a `Map`: its main revision if its sub revision is 0, otherwise its record's key as a byte
+ * string.
  */
 export type RecordName = string | number;
 

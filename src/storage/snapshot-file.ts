@@ -1,10 +1,10 @@
 /**
- * A snapshot as a file, for backups (docs/internals/file-format.md):
+ * The snapshot file format, for backups (docs/internals/file-format.md):
  *
  *    "QSNAP\r\n\x1a" | frames | fewer than 512 zeros | SHA-256 of everything before it
  *
- * Before each frame comes its length, in 4 bytes. The first frame is a `SnapshotHead`. The others are the chunks of a
- * snapshot stream (snapshot-format.ts). The receiver of the file computes the SHA-256 and appends it, so that the
+ * Each frame is prefixed with its length, in 4 bytes. The first frame is a `SnapshotHead`. The others are the chunks of
+ * a snapshot stream (snapshot-format.ts). The receiver of the file computes the SHA-256 and appends it, so that the
  * member does not spend time on it.
  */
 
@@ -38,22 +38,20 @@ import { SnapshotReader } from "./snapshot-reader.ts";
 /** `etcdctl` accepts a snapshot file as complete if its length is a multiple of this, plus the digest. */
 export const SNAPSHOT_PAGE_BYTES = 512;
 
-/** The first bytes of the file. A transfer that treats it as text changes them, so the damage shows at once. */
+/** The magic number. A transfer that treats the file as text changes these bytes, so the corruption shows at once. */
 const MAGIC: Uint8Array = Uint8Array.of(0x51, 0x53, 0x4e, 0x41, 0x50, 0x0d, 0x0a, 0x1a);
 const VERSION = 1;
 const HEAD_BYTES = 49;
 const DIGEST_BYTES = 32;
 /** Each chunk carries the number of its stream. In a file it is always 0. */
 const SESSION = 0;
-/** The size of a piece that `snapshotPieces` yields, roughly. */
+/** The approximate size of a piece that `snapshotPieces` yields. */
 const PIECE_BYTES = 256 << 10;
 
 export interface SnapshotHead {
-  /**
-   * The id by which the members of the cluster recognise each other. It is not the id in the headers of answers.
-   */
+  /** The id by which the members of the cluster recognise each other. It is not the id in response headers. */
   readonly peerClusterId: ClusterId;
-  /** The member that made the snapshot. */
+  /** The member that took the snapshot. */
   readonly memberId: MemberId;
   /** The last entry of the Raft log that the snapshot includes. */
   readonly index: LogIndex;
@@ -82,7 +80,7 @@ export interface SnapshotSource {
   stream(session: number): AsyncIterable<Uint8Array>;
 }
 
-/** The bytes of the file without the zeros and the digest, in pieces of about 256 KiB. */
+/** The bytes of the file without the padding and the digest, in pieces of about 256 KiB. */
 export async function* snapshotPieces(
   head: SnapshotHead,
   source: SnapshotSource,
@@ -149,8 +147,8 @@ function corrupt(what: string, cause?: unknown): StoreError {
 export type StoredRecord = readonly [key: Uint8Array, stored: Uint8Array];
 
 /**
- * Yields the records of a file in the order of their keys, and returns its summary. The digest is verified last, so do
- * not rely on any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`.
+ * Yields the records of a file in key order, and returns its summary. The digest is verified last, so do not rely on
+ * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`.
  */
 export async function* readSnapshotFile(
   source: AsyncIterable<Uint8Array>,
@@ -238,7 +236,7 @@ export async function inspectSnapshot(source: AsyncIterable<Uint8Array>, checksu
   }
 }
 
-/** `SnapshotReader` throws `INVALID_REQUEST` for a bad chunk. In a file that is damage: `SNAPSHOT_CORRUPT`. */
+/** `SnapshotReader` throws `INVALID_REQUEST` for a bad chunk. In a file that is corruption: `SNAPSHOT_CORRUPT`. */
 function asCorrupt<T>(read: () => T): T {
   try {
     return read();

@@ -1,7 +1,8 @@
 /**
- * A state as a stream of chunks of at most 64 KiB. Each chunk has a checksum, the number of the stream (`session`) and
- * its offset (N13, docs/internals/file-format.md). The chunks have all records of the state database. The last record describes
- * the database itself (state-meta.ts). The last chunk has the length and the checksum of the whole stream.
+ * The snapshot stream format: a state as chunks of at most 64 KiB. Each chunk has a checksum, the number of the stream
+ * (`session`) and its offset (N13, docs/internals/file-format.md). The chunks have all records of the state database.
+ * The last record describes the database itself (state-meta.ts). The last chunk has the length and the checksum of the
+ * whole stream.
  */
 import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -42,7 +43,7 @@ function encodeChunk(
   return bytes;
 }
 
-/** Decodes a chunk, as a view of `bytes`. Throws `INVALID_REQUEST` if it is damaged: the sender must start again. */
+/** Decodes a chunk, as a view of `bytes`. Throws `INVALID_REQUEST` if it is corrupt: the sender must start again. */
 export function decodeChunk(bytes: Uint8Array, checksum: Checksum): Chunk {
   const view = viewOf(bytes);
   if (bytes.length < HEAD_BYTES || checksum(bytes.subarray(4)) !== view.getUint32(0)) {
@@ -70,14 +71,14 @@ export function badStream(what: string): StoreError {
 export const RECORD_HEAD_BYTES = 8;
 
 /**
- * With `isShort`, the record has a reference to its value (value-log.ts) instead of the value. The value and the checksum
- * are added when the record is sent.
+ * With `isShort`, the record has a pointer into the value log (value-log.ts) instead of the value. The value and the
+ * checksum are added when the record is sent.
  */
 type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, isShort?: boolean];
 
 /**
  * Yields the records of a state. Splits blocks into single revisions, which every release of quorate can read, unless
- * the receiver takes whole blocks. Verifies all records, so that damage does not spread to other members.
+ * the receiver accepts whole blocks. Verifies all records, so that corruption does not spread to other members.
  */
 async function* recordsOf(
   snapshot: DatabaseSnapshot,
@@ -123,7 +124,7 @@ async function* recordsOf(
   }
 }
 
-/** `whole` replaces the reference in a record with the value. It returns `undefined` if the value is damaged. */
+/** `whole` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
 export async function* streamOf(
   snapshot: DatabaseSnapshot,
   path: string,

@@ -1,5 +1,5 @@
 /**
- * Reads the records from the chunks of a snapshot. Verifies each chunk and each record, their order, and their number.
+ * Reads the records from the chunks of a snapshot. Verifies each chunk and each record, their order, and their count.
  * The snapshot comes from another member (snapshot-stream.ts) or from a file (snapshot-file.ts).
  */
 import { compareBytes, concatBytes, EMPTY, viewOf } from "../base/bytes.ts";
@@ -10,20 +10,20 @@ import { badStream, decodeChunk, RECORD_HEAD_BYTES } from "./snapshot-format.ts"
 import { decodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { openRecord } from "./state-record.ts";
 
-/** No key or value can be as long as this. */
+/** No key or value can be this long. */
 const PART_BYTES_MAX = 1 << 28;
 
 export interface SnapshotReaderOptions {
-  /** The number of the stream. Chunks of other streams are refused (N13). */
+  /** The number of the stream. Chunks of other streams are rejected (N13). */
   readonly session: number;
   /** Names the snapshot in error messages. */
   readonly path: string;
   readonly checksum: Checksum;
-  /** The snapshot may have whole blocks of revisions (blocks.ts). Default: it is refused then. */
+  /** The snapshot may have whole blocks of revisions (blocks.ts). Default: such a snapshot is rejected. */
   readonly takesBlocks?: boolean;
   /**
-   * Gets each record except the last one, which describes the database itself. The records come in the order of their
-   * keys. `value` is `stored` without its checksum. All three are views of the chunks.
+   * Gets each record except the last one, which describes the database itself. The records come in key order. `value`
+   * is `stored` without its checksum. All three are views of the chunks.
    */
   readonly onRecord: (key: Uint8Array, stored: Uint8Array, value: Uint8Array) => void;
 }
@@ -55,7 +55,7 @@ export class SnapshotReader {
     this.#longestKey = takesBlocks ? BLOCK_KEY_BYTES : REVISION_KEY_BYTES;
   }
 
-  /** Reads the next chunk, and keeps its bytes. Throws `INVALID_REQUEST` if it is damaged or out of order. */
+  /** Reads the next chunk, and keeps its bytes. Throws `INVALID_REQUEST` if it is corrupt or out of order. */
   chunk(bytes: Uint8Array): void {
     const chunk = decodeChunk(bytes, this.#checksum);
     if (chunk.session !== this.#session)
@@ -132,7 +132,7 @@ export class SnapshotReader {
     try {
       return decodeMeta(stored, this.#path, this.#checksum);
     } catch (error) {
-      // The checksum was right, so the sender wrote the record like this. Our own data is not damaged.
+      // The checksum matched, so the sender wrote the record like this. Our own data is not corrupt.
       if (StoreError.is(error, "STATE_CORRUPT")) throw badStream("the database's own record is malformed");
       throw error;
     }

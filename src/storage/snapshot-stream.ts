@@ -1,7 +1,7 @@
 /**
- * Receives a snapshot into a new state database beside the live one. The new database gets its final name only when it
- * is complete (N13). Then it is opened again, which makes it durable. It becomes the live state when a WAL record names
- * its generation.
+ * The snapshot receiver: writes a snapshot into a new state database beside the live one. The new database gets its
+ * final name only when it is complete (N13). Then it is reopened, which makes it durable. It becomes the live state
+ * when a WAL record names its generation.
  */
 import { get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -18,12 +18,12 @@ import { generationsInUse, StateBackend, statePath } from "./state-backend.ts";
 import { encodeMeta, META_KEY } from "./state-meta.ts";
 import { RECORD_CRC_BYTES } from "./state-record.ts";
 
-/** The bytes of one write. */
+/** The size of one write batch. */
 const BATCH_BYTES = 1 << 20;
 
 export interface ReceiveOptions {
   readonly generation: number;
-  /** The number of the stream. Chunks of other streams are refused (N13). */
+  /** The number of the stream. Chunks of other streams are rejected (N13). */
   readonly session: number;
   /** The last entry that the snapshot includes, as the sender has announced it (N1, B36). */
   readonly at: EntryId;
@@ -48,9 +48,9 @@ export class SnapshotReceiver {
   #bytes = 0;
   readonly #space = new Space();
   readonly #packer: Packer;
-  /** Counts and sums of the records as the database holds them. */
+  /** Counts and checksums of the records as the database holds them. */
   readonly #tally = new Tally();
-  /** The write under way. The next batch is gathered meanwhile. */
+  /** The write in flight. The next batch is buffered meanwhile. */
   #writing: Promise<void> = Promise.resolve();
 
   private constructor(disk: Disk, options: ReceiveOptions, path: string, database: Database) {
@@ -90,7 +90,7 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Removes the remains of earlier attempts, and begins. If `generation` is still open in this process, the new state
+   * Removes the leftovers of earlier attempts, and starts. If `generation` is still open in this process, the new state
    * gets a higher one. The backend that `finish` returns has the real number.
    */
   static async begin(disk: Disk, options: ReceiveOptions): Promise<SnapshotReceiver> {
@@ -110,7 +110,7 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Takes the next chunk. Do not change its bytes afterwards. Throws `INVALID_REQUEST` if the chunk is damaged or out
+   * Takes the next chunk. Do not change its bytes afterwards. Throws `INVALID_REQUEST` if the chunk is corrupt or out
    * of order. Also throws the error of an earlier write. After any error, call `abort`.
    */
   async chunk(bytes: Uint8Array): Promise<void> {
@@ -155,8 +155,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * The writes were not synced, so nobody has heard of it if the disk failed to take one. When LevelDB opens, it leaves
-   * such a write out as a whole, without an error.
+   * The writes were not fsynced, so a write that the disk lost has not been reported. When LevelDB opens, it skips such
+   * a write as a whole, without an error.
    */
   #requireAllWrites(state: StateBackend, path: string): void {
     if (this.#firstKeys.every((key) => state.read(key) !== undefined)) return;
@@ -188,7 +188,7 @@ export class SnapshotReceiver {
     this.#writerBytes += key.length + stored.length;
   }
 
-  /** Starts to write the gathered records once the previous write has ended. */
+  /** Starts to write the buffered records once the previous write has completed. */
   async #write(): Promise<void> {
     await this.#writing;
     const writer = this.#writer;

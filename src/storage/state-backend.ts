@@ -1,18 +1,18 @@
 /**
- * The state database of the machine. A flush saves all writes since the last flush in one atomic batch, together with
- * the index of the last applied entry. So the state on disk is always exactly the state after some entry (B45). An
- * example:
+ * The state backend: the state machine's database. A flush persists all writes since the last flush in one atomic
+ * batch, together with the index of the last applied entry. So the state on disk is always exactly the state after some
+ * entry (B45). An example:
  *
- *                          buffer     flush under way   on disk
+ *                          buffer     flush in flight   on disk
  *     entry 8 is applied   entry 8    -                 the state after entry 7
  *     flush(8) begins      -          entry 8           the state after entry 7
  *     entry 9 is applied   entry 9    entry 8           the state after entry 7
- *     flush(8) ends        entry 9    -                 the state after entry 8
+ *     flush(8) completes   entry 9    -                 the state after entry 8
  *
- * After a power cut, the member begins with the state on disk, and applies the later entries of its log again.
+ * After a power loss, the member starts with the state on disk, and replays the later entries of its log.
  *
- * A read looks into the buffer, the flush under way, the cache and the database, in this order. So it sees entry 9 at
- * once. Records from the database are verified by their checksums. Revisions have methods of their own: they are never
+ * A read checks the buffer, the flush in flight, the cache and the database, in this order. So it sees entry 9 at once.
+ * Records from the database are verified by their checksums. Revisions have methods of their own: they are never
  * overwritten, so they can be stored more cheaply.
  */
 import { fail } from "../base/assert.ts";
@@ -51,12 +51,12 @@ import {
 /** Memory for values that may be read again. */
 const CACHE_BYTES = 16 << 20;
 /**
- * How many bytes a flush handles before it lets other work run: a few hundred microseconds. A record that is not in a
- * block counts `ALONE_BYTES` more.
+ * How many bytes a flush handles before it yields to the event loop: a few hundred microseconds. A record that is not
+ * in a block counts `ALONE_BYTES` more.
  */
 const SLICE_BYTES = 256 << 10;
 const ALONE_BYTES: number = SLICE_BYTES / 100;
-/** Bytes written at a time when a state is created. */
+/** The size of a write batch when a state is created. */
 const CREATE_BATCH_BYTES = 1 << 20;
 /** How many records `readAhead` reads at once. The iterator itself limits their bytes. */
 const AHEAD_RECORDS = 1_000;
@@ -66,7 +66,7 @@ const WRITE_OVERHEAD_BYTES = 64;
 /** Key and payload, without the checksum. */
 export type StateRecord = readonly [key: Uint8Array, payload: Uint8Array];
 
-/** The writes of a flush. Records have room for their checksums. `ABSENT` means "delete". */
+/** The writes of a flush. Records have headroom for their checksums. `ABSENT` means "delete". */
 interface WriteBatch {
   /** New revisions. `ABSENT` replaces one that was dropped before this flush. */
   readonly block: RevisionList;
@@ -87,7 +87,7 @@ function noWrites(): WriteBatch {
   return { block: new RevisionList(), named: new Map(), drops: { mains: [], subs: [], sizes: [] } };
 }
 
-/** The changes that a flush makes in memory once it is on disk. */
+/** The changes that a flush makes in memory once it is durable. */
 interface Gathered {
   /** By how many bytes the records grow. */
   grown: number;
@@ -97,21 +97,21 @@ interface Gathered {
   readonly gone: ReadonlySet<Block>;
 }
 
-/** The bytes that the database has of a record, if `apart` bytes of its value are stored elsewhere. */
+/** The bytes that the database holds of a record, if `apart` bytes of its value are in the value log. */
 const storedLength = (length: number, apart: number): number => length - apart + POINTER_BYTES;
 
-/** The last flushed state, frozen. Close it, because LevelDB frees no space until then. */
+/** A point-in-time view of the last flushed state. Close it, because LevelDB frees no space until then. */
 export interface StateSnapshot {
   readonly index: LogIndex;
   readonly term: Term;
-  /** Chunks of at most 64 KiB, which all carry the number `session`. Throws `STATE_CORRUPT` if a record is damaged. */
+  /** Chunks of at most 64 KiB, which all carry the number `session`. Throws `STATE_CORRUPT` if a record is corrupt. */
   stream(session: number, takesBlocks?: boolean): AsyncIterable<Uint8Array>;
   /** Reads one record. Data that must match the snapshot, such as the configuration, comes from here (N1). */
   read(key: Uint8Array): Promise<Uint8Array | undefined>;
   close(): Promise<void>;
 }
 
-/** The generations of the state that this process has open, for each disk. They must not be removed or built again. */
+/** The generations of the state that this process has open, for each disk. They must not be removed or rebuilt. */
 const openGenerations = new WeakMap<Disk, Set<number>>();
 
 export function generationsInUse(disk: Disk): ReadonlySet<number> {
@@ -131,7 +131,7 @@ export interface OpenStateOptions {
   readonly disk: Disk;
   readonly generation: number;
   readonly checksum: Checksum;
-  /** Where long values go. Without it, they stay in the database. */
+  /** The value log, for large values. Without it, they stay in the database. */
   readonly values?: Values;
   /** The size of all records. Absent: `StateBackend.scan` finds it. */
   readonly recordBytes?: number;
@@ -148,13 +148,16 @@ export class StateBackend {
   readonly #checksum: Checksum;
   #values: Values | undefined;
   readonly #cache = new ValueCache(CACHE_BYTES);
-  /** Records from `readAhead`. Each is removed when it is read. In the cache, they would replace more useful values. */
+  /**
+   * Records prefetched by `readAhead`. Each is removed when it is read. In the cache, they would evict more useful
+   * values.
+   */
   #ahead = new Map<RecordName, RevisionRecord>();
   #meta: StateMeta;
   #buffer: WriteBatch = noWrites();
   /** Bytes written to the buffer since the last flush began. */
   bufferedBytes: number = 0;
-  /** Bytes that the flush under way writes. 0 if there is none. */
+  /** Bytes that the flush in flight writes. 0 if there is none. */
   #takenBytes = 0;
   /** The highest revision ever written. */
   #lastMain: number;
@@ -164,7 +167,7 @@ export class StateBackend {
   #recordBytes = 0;
   /** The bytes of the records in the buffer. */
   #newBytes = 0;
-  /** The bytes of the records in the flush under way. */
+  /** The bytes of the records in the flush in flight. */
   #flushingBytes = 0;
   /** The sizes of all revisions by range. Includes buffered revisions, and dropped revisions that blocks still hold. */
   #space: Space;
@@ -178,7 +181,7 @@ export class StateBackend {
   droppedBytes: number = 0;
   /** The number of open snapshots. */
   #readers = 0;
-  /** The last flushed state, while the next flush is under way. */
+  /** The last flushed state, while the next flush is in flight. */
   #pinned: Pin | undefined;
   #flushed: Promise<void> = Promise.resolve();
   #failure: unknown;
@@ -235,7 +238,7 @@ export class StateBackend {
     return this.#meta.term;
   }
 
-  /** True if a flush should move long values to free disk space, even if nothing else was written. */
+  /** True if a flush should relocate large values to free disk space, even if nothing else was written. */
   get wantsFlush(): boolean {
     return this.#values?.due() !== undefined;
   }
@@ -253,13 +256,13 @@ export class StateBackend {
     return this.#recordBytes + this.#newBytes + this.#flushingBytes;
   }
 
-  /** `recordBytes` plus the dropped revisions that blocks and segments of values still hold. */
+  /** `recordBytes` plus the dropped revisions that blocks and value log segments still hold. */
   get keptBytes(): number {
     const { bytes = 0, living = 0 } = this.#values ?? {};
     return this.recordBytes + this.#deadBytes + bytes - living;
   }
 
-  /** This state, which came as a snapshot, replaces `old`. It has its long values in its own database. */
+  /** This state, which came as a snapshot, replaces `old`. It has its large values in its own database. */
   replaces(old: StateBackend): void {
     old.#isReplaced = true;
     this.#values = old.#values;
@@ -279,7 +282,7 @@ export class StateBackend {
 
   /** Returns a revision's record. Ignore its first `RECORD_CRC_BYTES`. It is not a copy: do not change it. */
   readRevision(main: number, sub: number): RevisionRecord | undefined {
-    // A revision that is not written yet must not be remembered as missing.
+    // A revision that is not written yet must not be cached as missing.
     if (main > this.#lastMain || (main === this.#lastMain && sub > this.#lastSub)) return undefined;
     let record = written(this.#buffer, main, sub) ?? (this.#flushing && written(this.#flushing, main, sub));
     if (record === undefined && this.#ahead.size > 0) {
@@ -310,8 +313,8 @@ export class StateBackend {
   }
 
   /**
-   * Reads flushed revisions in bulk, beginning with this one, so that the next reads find them in memory. Returns their
-   * number. A damaged revision is left out, and the caller that reads it gets the error.
+   * Prefetches flushed revisions in bulk, beginning with this one, so that the next reads find them in memory. Returns
+   * their number. A corrupt revision is skipped, and the caller that reads it gets the error.
    */
   async readAhead(main: number, sub: number): Promise<number> {
     const ahead = new Map<RecordName, RevisionRecord>();
@@ -325,7 +328,8 @@ export class StateBackend {
         if (ahead.size >= AHEAD_RECORDS) break;
         if (openRecord(at, stored, this.#checksum) === undefined) continue;
         const isPacked = unpacker.take(at, stored, (main, sub, record, isDropped) => {
-          // A flush may have moved the value since the iterator began. Then leave it out: the reader looks it up again.
+          // A flush may have relocated the value since the iterator was created. Then skip it: the reader looks it up
+          // again.
           const whole = isDropped ? undefined : this.#whole(record);
           if (whole !== undefined) ahead.set(revisionName(main, sub), whole);
         });
@@ -351,8 +355,9 @@ export class StateBackend {
   }
 
   /**
-   * Writes a revision, which must be higher than all before. `record` begins with room for its checksum, and is not
-   * copied. If the value of a `LongRecord` is a part of a log entry, the database stores only its place in the log.
+   * Writes a revision, which must be higher than all earlier ones. `record` begins with headroom for its checksum, and
+   * is not copied. If the value of a `LongRecord` is part of a log entry, the database stores only a pointer into the
+   * WAL.
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void {
     const bytes = REVISION_KEY_BYTES + record.length;
@@ -394,8 +399,8 @@ export class StateBackend {
   }
 
   /**
-   * Saves everything that was written as the state after entry `at`. Call it between two entries. Later writes belong
-   * to the next flush. One call at a time. If it rejects, the member must stop.
+   * Persists everything that was written as the state after entry `at`. Call it between two entries. Later writes
+   * belong to the next flush. One call at a time. If it rejects, the member must stop.
    */
   flush(at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -412,7 +417,7 @@ export class StateBackend {
     this.#flushing = writes;
     this.#pinned = new Pin(this.#database.snapshot(), this.#meta);
     const flushed = this.#flush(writes, { index: at.index, term: at.term }).catch((error) => {
-      // Nobody knows what has reached the disk, so later flushes fail too. Reads still work.
+      // It is unknown what has reached the disk, so later flushes fail too. Reads still work.
       this.#failure = asDamage(error, stateCorrupt, statePath(this.generation));
       throw this.#failure;
     });
@@ -421,8 +426,8 @@ export class StateBackend {
   }
 
   /**
-   * Passes every record of the flushed state to `visit`, in the order of their keys. Verifies each record, their number
-   * and their sums, and throws `STATE_CORRUPT` if anything differs. The visitor may keep the bytes.
+   * Passes every record of the flushed state to `visit`, in key order. Verifies each record, and the count and checksum
+   * of each key space. Throws `STATE_CORRUPT` if anything differs. The visitor may keep the bytes.
    */
   async scan(visit: (key: Uint8Array, value: Uint8Array) => void): Promise<void> {
     const pin = this.#pin();
@@ -470,7 +475,7 @@ export class StateBackend {
       if (pin.meta !== this.#meta) return;
       this.#recordBytes = bytes;
       this.#deadBytes = deadBytes;
-      // A flush under way changes the known blocks, so keep those.
+      // A flush in flight changes the known blocks, so keep those.
       if (this.#flushing === undefined) {
         this.#blocks = new Blocks(unpacker.blocks);
         this.#values?.forget();
@@ -520,8 +525,8 @@ export class StateBackend {
   }
 
   /**
-   * Frees the disk space of removed revisions. Returns false if a snapshot is open, because LevelDB then frees nothing:
-   * call again later. One call at a time.
+   * Reclaims the disk space of removed revisions. Returns false if a snapshot is open, because LevelDB then frees
+   * nothing: retry later. One call at a time.
    */
   async reclaim(): Promise<boolean> {
     const goesOn = (): boolean => this.#closed === undefined && this.#readers === 0;
@@ -536,7 +541,7 @@ export class StateBackend {
     }
   }
 
-  /** Closes without a flush. Open snapshots fail with `STOPPED`, or `UNAVAILABLE` after `replaces`. Safe to call twice. */
+  /** Closes without a flush. Open snapshots fail with `STOPPED`, or `UNAVAILABLE` after `replaces`. Idempotent. */
   close(): Promise<void> {
     this.#closed ??= this.#flushed
       .then(() => this.#database.close())
@@ -559,7 +564,10 @@ export class StateBackend {
     return this.#blocks.find(main, sub);
   }
 
-  /** A received snapshot may replace this state during a read. Then the state is closed, and its long values are removed. */
+  /**
+   * A received snapshot may replace this state during a read. Then the state is closed, and its large values are
+   * removed.
+   */
   #requireOpen(): void {
     if (this.#closed !== undefined) throw this.#isReplaced ? installingSnapshot() : new StoreError("STOPPED");
   }
@@ -612,7 +620,7 @@ export class StateBackend {
     return this.#opened.stored;
   }
 
-  /** Returns a record of a block together with its value. `undefined` if the value is damaged or missing. */
+  /** Returns a record of a block together with its value. `undefined` if the value is corrupt or missing. */
   #whole(record: Uint8Array): RevisionRecord | undefined {
     this.#requireOpen();
     if (!isApart(record)) return record;
@@ -621,7 +629,7 @@ export class StateBackend {
     return value && new LongRecord(record.slice(0, -POINTER_BYTES), value, pointer.crc);
   }
 
-  /** Removes segments of values that nothing refers to, neither the database nor a snapshot of it. */
+  /** Removes value log segments that nothing points to, neither the database nor a snapshot of it. */
   async sweep(): Promise<void> {
     // During a flush, values are counted for the new state, which is not on disk yet.
     if (this.#closed !== undefined || this.#blocks === undefined) return;
@@ -647,7 +655,7 @@ export class StateBackend {
     return block.length + named.size + drops.mains.length === 0;
   }
 
-  /** The last flushed state, also while the next flush is under way. */
+  /** Pins the last flushed state, also while the next flush is in flight. */
   #pin(): Pin {
     if (this.#pinned !== undefined) return this.#pinned.take();
     return new Pin(this.#database.snapshot(), this.#meta);
@@ -673,9 +681,9 @@ export class StateBackend {
     this.#flushingBytes = 0;
     this.#takenBytes = 0;
     this.#flushing = undefined;
-    // The log may release its entries from now on, but the cache and the history keep these records.
+    // The log may be compacted from now on, but the cache and the history keep these records.
     releaseEntries(block.records);
-    // Update the cache only now: LevelDB must have the new records before the cache may drop them.
+    // Update the cache only now: LevelDB must have the new records before the cache may evict them.
     this.#cache.absorb(named, block);
     this.#opened = undefined;
     const pinned = this.#pinned;
@@ -684,7 +692,7 @@ export class StateBackend {
     await this.sweep();
   }
 
-  /** Gathers the batch of a flush, without the database's own record. */
+  /** Builds the write batch of a flush, without the metadata record. */
   async #gather({ block, named, drops }: WriteBatch, tally: Tally, writer: DatabaseWriter): Promise<Gathered> {
     let grown = 0;
     let freed = 0;
@@ -771,8 +779,8 @@ export class StateBackend {
   }
 
   /**
-   * Stores the value of a record outside the database, unless the log has it at `logged`. Returns the record with a
-   * reference instead.
+   * Stores the value of a record in the value log, unless the WAL already has it at `logged`. Returns the record with a
+   * pointer instead of the value.
    */
   #storeApart(main: number, { head, value, crc }: LongRecord, logged: ReturnType<Values["find"]>): Uint8Array {
     const pointer = logged === undefined ? this.#values!.put(value, crc) : { ...logged, crc };
@@ -784,8 +792,8 @@ export class StateBackend {
   }
 
   /**
-   * Releases the value of a dropped revision, if it is stored outside the database. Returns how many bytes the database
-   * itself has of the revision.
+   * Releases the value of a dropped revision, if it is in the value log. Returns how many bytes the database itself
+   * holds of the revision.
    */
   #dropApart(block: Block, place: number, size: number): number {
     const stored = this.#open(block);
@@ -796,7 +804,10 @@ export class StateBackend {
     return storedLength(size, value.length);
   }
 
-  /** Copies the values in use out of a segment. Returns the blocks that refer to them, with the new places. */
+  /**
+   * Value log garbage collection: copies the live values out of a segment. Returns the blocks that point to them, with
+   * the new pointers.
+   */
   async #move(
     from: ValueSegment,
     writer: DatabaseWriter,
@@ -830,8 +841,8 @@ export class StateBackend {
   }
 
   /**
-   * Saves that revisions of a block were dropped: removes the block, writes it again, or writes its note. `moved` is
-   * the block with the new places of its values, if some have moved.
+   * Persists that revisions of a block were dropped: removes the block, rewrites it, or writes its note. `moved` is the
+   * block with the new pointers to its values, if some were relocated.
    */
   #thin(block: Block, moved: Uint8Array | undefined, tally: Tally, writer: DatabaseWriter): void {
     const { key, noteKey } = block;
@@ -857,7 +868,7 @@ export class StateBackend {
     }
   }
 
-  /** Writes or deletes a record, and updates the tally. Returns by how many bytes the records grow. */
+  /** Writes or deletes a record, and updates the key space checksums. Returns by how many bytes the records grow. */
   #replace(key: Uint8Array, record: Uint8Array, tally: Tally, writer: DatabaseWriter): number {
     const old = this.#database.getSync(key);
     let grown = 0;
@@ -870,8 +881,8 @@ export class StateBackend {
       this.#add(key, record, tally, writer);
       return grown + key.length + record.length;
     }
-    // Delete the key even if no record was found. If LevelDB has lost the record, the tally still counts it, and the
-    // next start notices the loss.
+    // Delete the key even if no record was found. If LevelDB has lost the record, the key space checksums still count
+    // it, and the next start detects the loss.
     writer.del(key);
     return grown;
   }
@@ -890,12 +901,12 @@ function written({ block }: WriteBatch, main: number, sub: number): RevisionReco
   return place < 0 ? undefined : block.records[place];
 }
 
-/** The size of a record with its key. 0 for a deletion. */
+/** The size of a record with its key. 0 for a delete. */
 function sizeOf(name: string, record: Uint8Array | undefined): number {
   return record === undefined || record === ABSENT ? 0 : name.length + record.length;
 }
 
-/** One LevelDB snapshot, shared by several users. The last one releases it. */
+/** A reference-counted LevelDB snapshot. The last user releases it. */
 class Pin {
   readonly snapshot: DatabaseSnapshot;
   readonly meta: StateMeta;
@@ -916,7 +927,7 @@ class Pin {
   }
 }
 
-/** Writes the first records of a new state. `META_KEY` comes last: without it, the database does not open. */
+/** Writes the initial records of a new state. `META_KEY` comes last: without it, the database does not open. */
 export async function createState(
   disk: Disk,
   path: string,
@@ -943,7 +954,7 @@ export async function createState(
         packer.add(main, sub, roomyRecord(value));
       } else put(key, sealRecord(key, value, checksum));
       if (bytes < CREATE_BATCH_BYTES) continue;
-      // Sync every batch, because LevelDB does not sync the log file that it leaves behind.
+      // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.
       await writer.write({ sync: true });
       writer = database.writer();
       bytes = 0;

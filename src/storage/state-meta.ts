@@ -1,4 +1,4 @@
-/** The record that describes the state database: the last applied entry, and how many records there should be. */
+/** The metadata record of the state database: the last applied entry, and how many records there should be. */
 import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type Term, term } from "../base/ids.ts";

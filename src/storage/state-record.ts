@@ -1,6 +1,6 @@
 /**
- * A record of the state: a CRC-32 of key and payload, then the payload. LevelDB alone would return a damaged record
- * without an error.
+ * A checksummed record of the state: a CRC-32 of key and payload, then the payload. LevelDB alone would return a
+ * corrupt record without an error.
  */
 import { get32, put32 } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -13,7 +13,7 @@ export function sealRecord(key: Uint8Array, payload: Uint8Array, checksum: Check
   return stored;
 }
 
-/** A copy of the payload, with room for the checksum in front of it. */
+/** A copy of the payload, with headroom for the checksum in front of it. */
 export function roomyRecord(payload: Uint8Array): Uint8Array {
   const record = new Uint8Array(RECORD_CRC_BYTES + payload.length);
   record.set(payload, RECORD_CRC_BYTES);

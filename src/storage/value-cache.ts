@@ -1,15 +1,15 @@
 /**
- * A cache of values that were read or flushed recently. It consists of a few segments, and a look-up begins with the
- * newest. If the cache is too large, it drops the oldest segment as a whole. A flush adds all its revisions as one
- * block, so values that nobody reads cost almost no work.
+ * The value cache: values that were read or flushed recently. It consists of a few segments, and a lookup begins with
+ * the newest. If the cache is too large, it evicts the oldest segment as a whole. A flush adds all its revisions as one
+ * block, so values that are never read cost almost no work.
  */
 import type { RevisionRecord } from "../base/large-record.ts";
 import { type RecordName, type RevisionList, revisionName } from "./revision-list.ts";
 
-/** Once the newest segment has more than this share of the budget, a new one begins. */
+/** Once the newest segment has more than this fraction of the budget, a new one begins. */
 const SHARE = 1 / 16;
 const OVERHEAD_BYTES = 100;
-/** Stands for a value that is known to be missing. Every record is longer. */
+/** A sentinel for a value that is known to be missing. Every record is longer. */
 export const ABSENT: Uint8Array = new Uint8Array(0);
 
 interface CacheSegment {
@@ -24,7 +24,7 @@ interface CacheSegment {
 
 export class ValueCache {
   readonly #budgetBytes: number;
-  /** The oldest first. Never empty. */
+  /** Oldest first. Never empty. */
   #segments: CacheSegment[] = [newSegment()];
   #bytes = 0;
 
@@ -116,7 +116,7 @@ function newSegment(): CacheSegment {
   return { values: new Map(), revisions: new Map(), block: undefined, bytes: 0 };
 }
 
-/** Copies a value that moves to the newest segment. As a view, it might keep a much larger buffer in memory. */
+/** Copies a value that is promoted to the newest segment. As a view, it might keep a much larger buffer in memory. */
 function kept<V extends RevisionRecord>(value: V): V {
   return value === ABSENT ? value : (value.slice() as V);
 }

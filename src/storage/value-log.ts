@@ -1,21 +1,22 @@
 /**
- * Stores long values only once: the log has them already, so the state refers to their places there
- * (docs/internals/decisions/0026). An example, the first put of a new member, with a value of 64 KiB:
+ * The value log. The WAL is also the value log (key-value separation, as in WiscKey): it has the large values already,
+ * so the state stores only pointers into it (docs/internals/decisions/0026). An example, the first put of a new member,
+ * with a value of 64 KiB:
  *
  *     wal/1, record 5      [ put "a" ... | the value ... ]
  *                                        ^ byte 161
  *     state, revision 2    [ "a" ... | wal/1, record 5, byte 161, 65,536 bytes, checksum ]
  *
- * A segment of the log stays as long as the state uses a value in it, even if the log no longer needs it. When dead
- * values take more space than those in use, the next flush copies the values in use out of one segment:
+ * A WAL segment stays as long as the state uses a value in it, even if the WAL no longer needs it. Garbage collection:
+ * when dead values take more space than live ones, the next flush copies the live values out of one segment:
  *
- *     MiB    in use   dead
+ *     MiB      live   dead
  *     wal/5       4     12
- *     wal/6       2     14   26 are dead, 14 in use: copy these 2 to values/2, then remove wal/6
- *     wal/7       8      -   the log still needs this segment
+ *     wal/6       2     14   26 are dead, 14 live: copy these 2 to values/2, then remove wal/6
+ *     wal/7       8      -   the WAL still needs this segment
  *
- * Nothing is ever changed in place, so after a crash at any step each reference finds its value. `values/` also gets
- * long values that the log does not have.
+ * Nothing is ever changed in place, so after a crash at any step each pointer finds its value. `values/` also gets
+ * large values that the WAL does not have.
  */
 import { EMPTY, equalBytes, get32, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -27,13 +28,13 @@ import { type FoundSegment, removeSegment, type SegmentKeeper } from "./wal-segm
 
 /** Values up to `ALONE_BYTES` share records of up to this size. Few records are cheaper to write and to read. */
 const CHUNK_BYTES = 256 << 10;
-/** A value that is longer than this has a record of its own. */
+/** A value that is larger than this has a record of its own. */
 const ALONE_BYTES: number = CHUNK_BYTES / 16;
-/** LevelDB's write buffer, as a multiple of a segment's size. It is so large that LevelDB never makes a table. */
+/** LevelDB's write buffer, as a multiple of a segment's size. It is so large that LevelDB never writes a table. */
 const BUFFER_SEGMENTS = 8;
 const VALUES = "values";
 const WAL = "wal";
-/** Added to the number of a segment of the log. Lower numbers are segments in `values/`. */
+/** Added to the number of a WAL segment. Lower numbers are segments in `values/`. */
 const OF_LOG = 0x8000_0000;
 const SEGMENT = /^\d+$/;
 
@@ -44,7 +45,7 @@ export interface ValuePointer {
   readonly segment: number;
   /** The number of the record. */
   readonly record: number;
-  /** The position of the value in the record. */
+  /** The offset of the value in the record. */
   readonly at: number;
   readonly length: number;
   readonly crc: number;
@@ -72,7 +73,7 @@ export function pointerIn(bytes: Uint8Array): ValuePointer {
   };
 }
 
-/** The place of an entry in the log. In memory, the entry is at `from` to `end` of a buffer. */
+/** The location of an entry in the WAL. In memory, the entry is at `from` to `end` of a buffer. */
 interface Logged extends Pick<ValuePointer, "segment" | "record" | "at"> {
   readonly from: number;
   readonly end: number;
@@ -82,20 +83,18 @@ type Source = Pick<DatabaseLog, "getSync" | "rest">;
 
 export interface ValueSegment {
   readonly name: number;
-  /** `undefined` if the segment is damaged. Then no value of it may be in use. */
+  /** `undefined` if the segment is corrupt. Then no value of it may be live. */
   source: Source | undefined;
   /** Set if `Values` must close it. */
   database: Database | undefined;
-  /** The log still writes to this segment, or needs its records. */
+  /** The WAL still writes to this segment, or needs its records. */
   isNeeded: boolean;
-  /**
-   * A start has opened this segment, so LevelDB has written it again as tables. Each read then copies a whole record.
-   */
+  /** A start has opened this segment, so LevelDB has rewritten it as tables. Each read then copies a whole record. */
   readonly hasTables: boolean;
-  /** The log has written a long value to this segment. */
+  /** The WAL has written a large value to this segment. */
   hasValues: boolean;
   bytes: number;
-  /** The bytes of the values that the state refers to. */
+  /** The bytes of the live values: those that the state points to. */
   living: number;
   /** All these values belong to revisions from `first` to `last`. */
   first: number;
@@ -119,11 +118,11 @@ export interface ValuesOptions {
 export class Values implements SegmentKeeper {
   readonly #o: ValuesOptions;
   readonly #segments: Map<number, ValueSegment>;
-  /** For each buffer in memory: where the log has the entries in it, ascending by `from`. */
+  /** For each buffer in memory: where the WAL has the entries in it, ascending by `from`. */
   readonly #logged = new WeakMap<ArrayBufferLike, Logged[]>();
-  /** The records that recovery has read, until their values have moved. They share their memory with the entries. */
+  /** The records that recovery has read, until their values are relocated. They share their memory with the entries. */
   #recovered: ReadonlyMap<number, Uint8Array>;
-  /** True once the values in use are counted. Until then no segment may be removed. */
+  /** True once the live values are counted. Until then no segment may be removed. */
   #isCounted = false;
   #next: number;
   #current: CurrentSegment | undefined;
@@ -131,7 +130,7 @@ export class Values implements SegmentKeeper {
   #chunk: Uint8Array = new Uint8Array(0);
   #filled = 0;
   #removing: Promise<void> = Promise.resolve();
-  /** The log whose file is open now. It stays open, because the next read is often from the same file. */
+  /** The source whose file is open now. It stays open, because the next read is often from the same file. */
   #reading: Source | undefined;
 
   private constructor(
@@ -175,7 +174,7 @@ export class Values implements SegmentKeeper {
     return new Values(options, found, records);
   }
 
-  // --- the segments of the log ---
+  // --- WAL segments ---
 
   began(name: number, database: Database): void {
     const segment: ValueSegment = { ...emptySegment(name + OF_LOG), source: readerOf(database), isNeeded: true };
@@ -191,7 +190,7 @@ export class Values implements SegmentKeeper {
   async filled(name: number, bytes: number): Promise<boolean> {
     const segment = this.#segments.get(name + OF_LOG)!;
     segment.bytes = bytes;
-    // Nobody will read from a segment without long values, so save the search for its records.
+    // A segment without large values is never read, so skip the search for its records.
     if (!segment.hasValues && !segment.hasTables) return true;
     const log = await this.#o.disk.openLog(pathOf(segment.name)).catch(() => undefined);
     segment.source = log ?? segment.source;
@@ -200,7 +199,7 @@ export class Values implements SegmentKeeper {
 
   released(name: number, database: Database | undefined): boolean {
     const segment = this.#segments.get(name + OF_LOG);
-    // The log has tried before to remove this segment.
+    // The WAL has tried before to remove this segment.
     if (segment === undefined) return true;
     if (this.#isCounted && segment.last < 0) {
       this.#segments.delete(segment.name);
@@ -211,7 +210,7 @@ export class Values implements SegmentKeeper {
     return false;
   }
 
-  /** The log has written an entry: its bytes begin at `at` in that record. */
+  /** The WAL has written an entry: its bytes begin at `at` in that record. */
   logged(entry: Uint8Array, segment: number, record: number, at: number): void {
     const from = entry.byteOffset;
     const one = { segment: segment + OF_LOG, record, at, from, end: from + entry.length };
@@ -221,14 +220,14 @@ export class Values implements SegmentKeeper {
       // Nearly always, the new entry comes after the others.
       let place = others.length;
       while (place > 0 && others[place - 1]!.from >= from) place -= 1;
-      // If an entry was cut off and written again, use the newest record. The log may remove the older ones.
+      // If an entry was truncated and written again, use the newest record. The WAL may remove the older ones.
       others.splice(place, others[place]?.from === from ? 1 : 0, one);
     }
     const written = this.#segments.get(one.segment);
     if (written !== undefined) written.hasValues = true;
   }
 
-  /** Returns the place of a value in the log. `value` must be a part of the entry's own array, and not a copy. */
+  /** Returns the location of a value in the WAL. `value` must be a view of the entry's own array, and not a copy. */
   find(value: Uint8Array): Omit<ValuePointer, "crc"> | undefined {
     const from = value.byteOffset;
     const entries = this.#logged.get(value.buffer) ?? [];
@@ -241,7 +240,7 @@ export class Values implements SegmentKeeper {
     }
     const entry = entries[low - 1];
     if (entry === undefined || from + value.length > entry.end) return undefined;
-    // A put that keeps the old value may come with an array whose segment is gone, because its value has moved.
+    // A put that keeps the old value may come with an array whose segment is gone, because its value was relocated.
     if (!this.#segments.has(entry.segment)) return undefined;
     const { segment, record, at } = entry;
     return { segment, record, at: at + from - entry.from, length: value.length };
@@ -254,12 +253,12 @@ export class Values implements SegmentKeeper {
     return this.#sum(({ isNeeded, bytes }) => (isNeeded ? 0 : bytes));
   }
 
-  /** Bytes of the values in use in these segments. */
+  /** Bytes of the live values in these segments. */
   get living(): number {
     return this.#sum(({ isNeeded, living }) => (isNeeded ? 0 : living));
   }
 
-  /** `undefined` if the value is missing or damaged. Throws `DISK_FAILED` if it cannot be read now. */
+  /** `undefined` if the value is missing or corrupt. Throws `DISK_FAILED` if it cannot be read now. */
   read({ segment, record, at, length, crc }: ValuePointer): Uint8Array | undefined {
     let value: Uint8Array | undefined;
     try {
@@ -291,7 +290,7 @@ export class Values implements SegmentKeeper {
     this.#writer = this.#current!.database.writer();
   }
 
-  /** Adds a value to those that `write` will save. */
+  /** Adds a value to those that `write` will persist. */
   put(value: Uint8Array, crc: number): ValuePointer {
     const { segment } = this.#current!;
     const { length } = value;
@@ -310,7 +309,7 @@ export class Values implements SegmentKeeper {
     return { segment: segment.name, record: this.#current!.records, at, length, crc };
   }
 
-  /** Resolves when all values are on the disk. Until then nothing may refer to them. */
+  /** Resolves when all values are durable. Until then nothing may point to them. */
   async write(): Promise<void> {
     this.#endChunk();
     this.#chunk = new Uint8Array(0);
@@ -319,7 +318,7 @@ export class Values implements SegmentKeeper {
     await writer?.write({ sync: true });
   }
 
-  /** Counts a value that the state refers to from now on. `main` is its revision. */
+  /** Counts a value as live: the state points to it from now on. `main` is its revision. */
   hold({ segment: name, length }: ValuePointer, main: number): void {
     const segment = this.#segments.get(name);
     if (segment === undefined) return;
@@ -328,21 +327,21 @@ export class Values implements SegmentKeeper {
     segment.last = Math.max(segment.last, main);
   }
 
-  /** The state no longer refers to this value. */
+  /** The state no longer points to this value. */
   drop({ segment, length }: ValuePointer): void {
     const found = this.#segments.get(segment);
     if (found !== undefined) found.living -= length;
   }
 
   /**
-   * The segment whose values should move next, if any. Values leave segments with tables in any case, and other
-   * segments only when dead values take more space than those in use. The segment with the smallest share in use comes
-   * first, because there the fewest values have to move.
+   * The segment to garbage-collect next, if any. Values are always relocated out of segments with tables, and out of
+   * other segments only when dead values take more space than live ones. The segment with the smallest live fraction
+   * comes first, because there the fewest values have to be copied.
    */
   due(): ValueSegment | undefined {
     if (!this.#isCounted) return undefined;
-    // Without values in use, there is nothing to move. Such a segment stays only while a snapshot of an older state is
-    // open.
+    // Without live values, there is nothing to relocate. Such a segment stays only while a snapshot of an older state
+    // is open.
     const dead = this.#sum(({ isNeeded, living, bytes }) => (isNeeded || living === 0 ? 0 : bytes - living));
     const isWasteful = dead > this.#sum(({ living }) => living);
     const current = this.#isFull ? undefined : this.#current?.segment;
@@ -356,14 +355,15 @@ export class Values implements SegmentKeeper {
   }
 
   /**
-   * Sets all counts to zero. Call this before the state is read again, or when a state without references replaces it.
+   * Sets all live counts to zero. Call this before the state is scanned again, or when a state without pointers
+   * replaces it.
    */
   forget(): void {
     this.#isCounted = true;
     for (const segment of this.#segments.values()) segment.living = 0;
   }
 
-  /** Removes the segments without values in use. Call this only if nobody reads an older state. */
+  /** Removes the segments without live values. Call this only if no reader has an older state open. */
   sweep(): Promise<void> {
     const current = this.#current;
     // Choose all segments now. The next flush lowers the counts before the new state is on disk.
@@ -437,7 +437,7 @@ const emptySegment = (name: number): ValueSegment => ({
   last: -1,
 });
 
-/** Opens a segment that an earlier start has left. */
+/** Opens a segment that an earlier run has left. */
 async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
   const segment = emptySegment(name);
   const path = pathOf(name);
@@ -448,8 +448,8 @@ async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
     return { ...segment, source: readerOf(database), database, bytes: await database.sizeBytes(), hasTables: true };
   } catch (error) {
     if (!isDamage(error)) throw error;
-    // If an earlier start has removed a part of this segment, no value in it is in use. Otherwise the scan of the state
-    // reports the damage.
+    // If an earlier run has removed a part of this segment, no value in it is live. Otherwise the scan of the state
+    // reports the corruption.
     return segment;
   }
 }
@@ -460,7 +460,7 @@ async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
 const isDamage = (error: unknown): boolean => StoreError.is(error, "DISK_FAILED") && error.details.reason !== "failed";
 
 /**
- * Reads from an open database. Keeps the last record, which may have megabytes, because the next value is often in it.
+ * Reads from an open database. Caches the last record, which may have megabytes, because the next value is often in it.
  */
 function readerOf(database: Database): Source {
   let last: WeakRef<Uint8Array> | undefined;

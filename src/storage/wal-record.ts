@@ -1,13 +1,14 @@
 /**
- * The records of the WAL as bytes (docs/internals/file-format.md). Each write to disk adds one record. Numbers are big-endian.
+ * The encoding of WAL records (docs/internals/file-format.md). Each write to disk appends one record. Numbers are
+ * big-endian.
  *
- *     crc . version . flags . previous crc . member . cluster . incarnation . generation . released (index, term)
- *     . oldest record still needed . term . vote . commit . [cut] . [install] . [noted members] . entries
+ *     crc . version . flags . previous crc . member . cluster . incarnation . generation . compacted (index, term)
+ *     . oldest record still needed . term . vote . commit . [truncation] . [install] . [seen members] . entries
  *
- * The checksums and the version have the same places in all formats, so that a record of a newer format is not taken
- * for damage. The first checksum covers the record's key and all bytes after it, also the checksum of the previous
- * record. So a record is valid only under its own number, and only directly after the same record that preceded it when
- * it was written.
+ * The checksums and the version have the same offsets in all formats, so that a record of a newer format is not
+ * mistaken for corruption. The checksums form a chain: the first checksum covers the record's key and all bytes after
+ * it, including the checksum of the previous record. So a record is valid only under its own number, and only directly
+ * after the same record that preceded it when it was written.
  */
 
 import { ByteReader } from "../base/binary.ts";
@@ -21,7 +22,7 @@ import type { HardState } from "../raft/ready.ts";
 
 export const RECORD_VERSION = 1;
 
-/** The member that a directory belongs to. `incarnation` grows by one at each start. */
+/** The member that a data directory belongs to. `incarnation` is incremented at each start. */
 export interface MemberIdentity {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
@@ -30,9 +31,9 @@ export interface MemberIdentity {
 
 export interface WalRecord {
   readonly identity: MemberIdentity;
-  /** The state in use is in the directory `state-<generation>`. */
+  /** The live state is in the directory `state-<generation>`. */
   readonly generation: number;
-  /** The last entry that was released from the log. */
+  /** The last entry that was compacted out of the log. */
   readonly released: EntryId;
   /** Number of the oldest record that recovery needs. */
   readonly oldest: number;
@@ -56,7 +57,7 @@ const FLAG = { vote: 1, cut: 2, install: 4, noted: 8 } as const;
 const ALL_FLAGS = 15;
 /** A kind's position is its number on disk: only append to this list. */
 const ENTRY_KINDS: readonly EntryKind[] = ["normal", "confChange"];
-/** Bytes of an entry's term, kind and length. */
+/** Bytes of an entry's header: term, kind and length. */
 export const ENTRY_HEAD_BYTES = 13;
 const HEAD_BYTES = 100;
 const NO_ROOM = new Uint8Array(0);
@@ -78,7 +79,7 @@ export function readRecordKey(key: Uint8Array): number | undefined {
 }
 
 /**
- * Returns the record's bytes, its checksum, and the position of the first entry's head. The next record repeats the
+ * Returns the record's bytes, its checksum, and the offset of the first entry's header. The next record repeats the
  * checksum. If the record fits into `room`, it is written there.
  */
 export function encodeRecord(
@@ -97,7 +98,7 @@ export function encodeRecord(
   if (entries.length > 0) length += 8;
   for (let i = 0; i < entries.length; i++) length += ENTRY_HEAD_BYTES + entries[i]!.data.length;
 
-  // Only the head has bytes that are not written below, so only the head must be cleared.
+  // Only the header has bytes that are not written below, so only the header must be cleared.
   const bytes = length <= room.length ? room.subarray(0, length).fill(0, 0, HEAD_BYTES) : new Uint8Array(length);
   const view = viewOf(bytes);
   bytes[4] = RECORD_VERSION;
@@ -158,7 +159,10 @@ export function encodeRecord(
   return { bytes, crc, entriesAt };
 }
 
-/** Decodes and verifies a record. For random bytes it returns "damaged". The entries' data are views of `bytes`. */
+/**
+ * Decodes and verifies a record. For corrupt or random bytes it returns the kind "damaged". The entries' data are views
+ * of `bytes`.
+ */
 export function decodeRecord(key: Uint8Array, bytes: Uint8Array, checksum: Checksum): DecodedRecord {
   if (bytes.length < 12) return { kind: "damaged", why: "it is too short" };
   const crc = get32(bytes, 0);
@@ -180,7 +184,7 @@ function readRecord(r: ByteReader): WalRecord {
   const flags = r.u8();
   if (flags > ALL_FLAGS) throw new RangeError(`unknown flags: ${flags}`);
   if (r.u16() !== 0) throw new RangeError("its head is malformed");
-  r.u32(); // the checksum of the record before
+  r.u32(); // the checksum of the previous record
   const identity = { memberId: r.member(), clusterId: clusterId(r.u64()), incarnation: r.counter() };
   const generation = r.counter();
   const released = { index: logIndex(r.counter()), term: term(r.counter()) };

@@ -1,6 +1,6 @@
 /**
- * Stores the records of the WAL in segments: LevelDB databases `wal/1`, `wal/2` and so on. New records go into the last
- * segment until it is full. LevelDB's write buffer is larger than a segment. So until the next start, LevelDB only
+ * WAL segments: the LevelDB databases `wal/1`, `wal/2` and so on, which hold the WAL records. New records go into the
+ * last segment until it is full. LevelDB's write buffer is larger than a segment. So until the next start, LevelDB only
  * appends to its own log file, and writes no table. A segment is removed as a whole when none of its records is needed.
  */
 import { StoreError } from "../base/errors.ts";
@@ -9,26 +9,26 @@ import type { Logger } from "../platform/log.ts";
 import { firstPair } from "./read-ahead.ts";
 import { readRecordKey } from "./wal-record.ts";
 
-/** The size of a segment. The log may keep about this many bytes more than it needs. */
+/** The size of a segment. The WAL may retain about this many bytes more than it needs. */
 export const SEGMENT_BYTES: number = 16 << 20;
 /** LevelDB's write buffer, as a multiple of a segment's size. */
 const BUFFER_SEGMENTS = 4;
 /**
- * When a start opens a segment, LevelDB writes its records again, as tables. So the log uses this segment only until it
- * has grown by this share of a segment.
+ * When a start opens a segment, LevelDB rewrites its records as tables. So the WAL uses this segment only until it has
+ * grown by this fraction of a segment.
  */
 const FOUND_SHARE = 1 / 16;
 /**
  * The current segment may grow to this multiple of its size while the next one opens. After that, writes wait for the
  * next segment, and fail if it cannot be created. A segment must not outgrow `BUFFER_SEGMENTS`: LevelDB would replace
- * its log file with a table, and the state reads its long values from that file.
+ * its log file with a table, and the state reads its large values from that file.
  */
 const GROWN_SEGMENTS = 2;
 
 const SEGMENT = /^\d+$/;
 /** A segment whose creation or removal was interrupted. */
 const LEFTOVER = /^\d+\.(new|gone)$/;
-/** The files that LevelDB creates in a folder before it looks for a database there. */
+/** The files that LevelDB creates in a directory before it looks for a database there. */
 const WITHOUT_RECORDS = /^(LOCK|LOG|LOG\.old)$/;
 
 const NOT_CREATED = "could not create the next WAL segment: the member retries, and stops if the current one gets full";
@@ -50,26 +50,29 @@ interface Full {
   readonly closed: Promise<Database | undefined>;
 }
 
-/** Takes over segments that the log no longer needs, but whose values are in use. `Values` implements this. */
+/**
+ * Takes over segments that the WAL no longer needs, but whose values are in use. The value log (`Values`) implements
+ * this.
+ */
 export interface SegmentKeeper {
-  /** The log begins a segment. */
+  /** The WAL starts a new segment. */
   began(name: number, database: Database): void;
-  /** A segment of the log is full. Resolves with true if the log may close it. */
+  /** A WAL segment is full. Resolves with true if the WAL may close it. */
   filled(name: number, bytes: number): Promise<boolean>;
   /**
-   * The log no longer needs this segment. Returns true if no value in it was ever in use. Then the log removes the
-   * segment. Otherwise the keeper removes it later, and also closes `database`, if it is still open.
+   * The WAL no longer needs this segment. Returns true if no value in it was ever in use. Then the WAL removes the
+   * segment. Otherwise the value log removes it later, and also closes `database`, if it is still open.
    */
   released(name: number, database: Database | undefined): boolean;
 }
 
 export interface SegmentsOptions {
   readonly disk: Disk;
-  /** The directory of the log. */
+  /** The directory of the WAL. */
   readonly path: string;
   /** `SEGMENT_BYTES`, except in tests. */
   readonly segmentBytes: number;
-  /** Takes over the segments with values in use. Without it, the log removes all segments that it no longer needs. */
+  /** Takes over the segments with values in use. Without it, the WAL removes all segments that it no longer needs. */
   readonly values?: SegmentKeeper | undefined;
   /** Gets a warning when a segment cannot be created or removed. */
   readonly log?: Logger | undefined;
@@ -97,8 +100,8 @@ export class Segments {
   }
 
   /**
-   * Writes one record. Resolves with its segment when it is on disk. One call at a time, in the order of the records.
-   * Rejects with the disk's error if the record needs a new segment that cannot be created.
+   * Writes and fsyncs one record. Resolves with its segment when it is durable. One call at a time, in the order of the
+   * records. Rejects with the disk's error if the record needs a new segment that cannot be created.
    */
   async append(number: number, key: Uint8Array, value: Uint8Array): Promise<number> {
     if (this.#current.bytes >= GROWN_SEGMENTS * this.#o.segmentBytes) {
@@ -167,7 +170,7 @@ export class Segments {
       await database.close();
       return undefined;
     };
-    // An error does no harm here, because all records of the segment are on disk.
+    // An error does no harm here, because all records of the segment are durable.
     this.#full.push({ name, last, bytes, closed: close().catch(() => undefined) });
   }
 
@@ -178,7 +181,7 @@ export class Segments {
     } catch (error) {
       if (!this.#hasFailed) this.#o.log?.warn({ segment: name, error: String(error) }, NOT_CREATED);
       this.#hasFailed = true;
-      // The cause may go away, such as too many open files. Retry after another quarter of a segment.
+      // The cause may be temporary, such as too many open files. Retry after another quarter of a segment.
       this.#openAt = this.#current.bytes + this.#o.segmentBytes / 4;
     } finally {
       this.#opening = undefined;
@@ -186,16 +189,16 @@ export class Segments {
   }
 }
 
-/** A segment that an earlier start has left. */
+/** A segment that an earlier run has left. */
 export interface FoundSegment extends Segment {
   /** The number of its last record; 0 if it has none. */
   readonly last: number;
 }
 
 /**
- * Opens the segments that recovery needs, and returns them in their order. `neededFrom` gets the newest record, and
- * returns the number of the oldest record that recovery needs. Older segments stay closed, because LevelDB would write
- * their records again.
+ * Opens the segments that recovery needs, and returns them in order. `neededFrom` gets the newest record, and returns
+ * the number of the oldest record that recovery needs. Older segments stay closed, because LevelDB would rewrite their
+ * records.
  */
 export async function openSegments(
   options: SegmentsOptions,
@@ -225,7 +228,7 @@ export async function openSegments(
   return found;
 }
 
-/** `undefined` for a folder in which no database was ever created. */
+/** `undefined` for a directory in which no database was ever created. */
 async function openSegment(options: SegmentsOptions, path: string): Promise<Database | undefined> {
   try {
     return await options.disk.openDatabase(path, { create: false, ...bufferOf(options) });
@@ -246,7 +249,7 @@ export async function removeSegment(disk: Disk, path: string): Promise<void> {
   await disk.remove(gone);
 }
 
-/** Makes an empty segment, and removes what a failed attempt has left under its name. */
+/** Creates an empty segment, and removes what a failed attempt has left under its name. */
 export async function makeSegment(options: SegmentsOptions, name: number): Promise<Database> {
   const path = `${options.path}/${name}`;
   await removeSegment(options.disk, path);
@@ -258,8 +261,8 @@ const bufferOf = ({ segmentBytes }: SegmentsOptions): { readonly writeBufferByte
 });
 
 /**
- * Removes segments whose creation or removal was interrupted, and folders that never held a record. Segments older than
- * those in `found` stay, because their values may be in use.
+ * Removes segments whose creation or removal was interrupted, and directories that never held a record. Segments older
+ * than those in `found` stay, because their values may be in use.
  */
 export async function clearLeftovers({ disk, path }: SegmentsOptions, found: readonly FoundSegment[]): Promise<void> {
   for (const name of await disk.list(path)) {

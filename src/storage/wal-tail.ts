@@ -1,8 +1,8 @@
 /**
- * The file `tail` has the number and the checksum of the newest WAL record. LevelDB stores the WAL, and silently drops
- * a damaged end of its own log. With `tail`, the next start notices the loss. The file has two slots, each in its own
- * page. Writes go to one slot, and after each sync to the other. So a write never damages the slot that was synced
- * last.
+ * The WAL tail marker. The file `tail` has the number and the checksum of the newest WAL record. LevelDB stores the
+ * WAL, and silently drops a corrupt end of its own log. With `tail`, the next start detects the loss. The file has two
+ * slots, each in its own page. Writes go to one slot, and after each fsync to the other. So a torn write never corrupts
+ * the slot that was synced last.
  */
 import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -72,7 +72,7 @@ export class Tail {
   }
 
   /**
-   * Writes in the order of the calls. A written mark survives a crash of the process. It survives a power cut only
+   * Writes in the order of the calls. A written mark survives a crash of the process. It survives a power loss only
    * after `sync`.
    */
   write(mark: TailMark): Promise<void> {
@@ -100,7 +100,7 @@ export class Tail {
   }
 
   /**
-   * Runs one operation at a time, because a write during a sync could damage the slot that is being synced. After a
+   * Runs one operation at a time, because a write during an fsync could corrupt the slot that is being synced. After a
    * failure, every operation fails, because the last mark may be missing.
    */
   #queue(run: () => Promise<void>): Promise<void> {

@@ -1,14 +1,14 @@
 /**
- * The write-ahead log of a member. Each write to disk adds one record to the segments (wal-segments.ts). Then the file
- * `tail` gets the record's number. Entries are read from disk only at the start. While the member runs, the core has
- * them in memory. But the state reads its long values from the segments (value-log.ts).
+ * The write-ahead log (WAL) of a member. Each write to disk appends one record to the segments (wal-segments.ts). Then
+ * the file `tail` gets the record's number. Entries are read from disk only at the start. While the member runs, the
+ * Raft core has them in memory. But the state reads its large values from the segments (the value log, value-log.ts).
  *
  * An append does not wait until `tail` has its number, because that would make the put of a single caller a tenth
- * slower. It waits for the number of the record before it. So `tail` is at most one record behind.
+ * slower. It waits for the number of the previous record. So `tail` is at most one record behind.
  *
  * Every record has the whole hard state. So recovery starts at the record with the first entry that is still in the
- * log, or at the newest record if the log is empty. If the note about a member (`noted`) is only in older records, the
- * next record repeats it.
+ * log, or at the newest record if the log is empty. If a member that was seen with data (`noted`) is listed only in
+ * older records, the next record lists it again.
  *
  * No record is ever changed. A segment is removed when a newer record on disk says that recovery does not need it, and
  * the synced `tail` names that record or a later one.
@@ -38,7 +38,7 @@ import {
 import type { Segments } from "./wal-segments.ts";
 import type { Tail, TailMark } from "./wal-tail.ts";
 
-/** The most bytes of memory that are kept for the next record. 100 puts of 64 KiB make records of 1 to 3 MiB. */
+/** The maximum size of the buffer that is reused for the next record. 100 puts of 64 KiB make records of 1 to 3 MiB. */
 const ROOM_BYTES = 4 << 20;
 
 /** The parts of a `PersistBatch` that go to disk. */
@@ -47,7 +47,7 @@ export type WalBatch = Pick<PersistBatch, "hardState" | "cutFrom" | "entries" | 
 export interface AppendOptions {
   /** The generation of the state that is live from this record on. An installed snapshot takes effect this way. */
   readonly generation?: number | undefined;
-  /** Members that have data. This record notes them. */
+  /** Members that were seen with data. This record lists them. */
   readonly noteMembers?: readonly MemberId[];
 }
 
@@ -75,7 +75,7 @@ export interface WalState {
   base: EntryId;
   last: EntryId;
   spans: RecordSpan[];
-  /** Member -> the newest record that notes it. */
+  /** Member -> the newest record that lists it as seen with data. */
   readonly noted: Map<MemberId, number>;
   number: number;
   crc: number;
@@ -83,7 +83,7 @@ export interface WalState {
 }
 
 export class Wal {
-  /** Called with the seconds that each synchronous write took, if there is a clock. */
+  /** Called with the duration of each fsynced write in seconds, if there is a clock. */
   onFsync: ((seconds: number) => void) | undefined;
 
   readonly #segments: Segments;
@@ -92,7 +92,7 @@ export class Wal {
   readonly #checksum: Checksum;
   readonly #clock: Clock | undefined;
   readonly #state: WalState;
-  /** Memory for the next record. New memory for each record would cost more than filling it. */
+  /** The buffer for the next record. Allocating one for each record would cost more than filling it. */
   #room: Uint8Array = new Uint8Array(0);
   #release: EntryId | undefined;
   #writing: Promise<void> | undefined;
@@ -124,8 +124,8 @@ export class Wal {
   }
 
   /**
-   * Writes all of a batch or nothing. Resolves when it is on disk. One call at a time. If it rejects, nobody knows how
-   * the log ends: every later call rejects, and the member must stop.
+   * Writes a batch atomically. Resolves when it is durable. One call at a time. If it rejects, the end of the log is
+   * unknown: every later call rejects, and the member must stop.
    */
   append(batch: WalBatch, options: AppendOptions = {}): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -136,7 +136,10 @@ export class Wal {
     return writing;
   }
 
-  /** Drops the entries up to `base` with the next record. The state must have them on disk (K1). */
+  /**
+   * Log compaction: discards the entries up to `base` with the next record. The flushed state must include them (thesis
+   * 5.1; K1).
+   */
   release(base: { readonly index: LogIndex; readonly term: Term }): void {
     if (base.index > (this.#release ?? this.#state.base).index) this.#release = { index: base.index, term: base.term };
   }
@@ -149,8 +152,8 @@ export class Wal {
   }
 
   /**
-   * Makes `tail` survive a power cut, so that the next start notices if any record up to now is missing. Call this
-   * after each flush of the state. If it fails, the log takes no more records.
+   * Fsyncs `tail`, so that it survives a power loss, and the next start detects if any record up to now is missing.
+   * Call this after each flush of the state. If it fails, the WAL accepts no more records.
    */
   async syncTail(): Promise<void> {
     if (this.#failure === undefined && this.#closed === undefined) await this.#syncTail();
@@ -322,7 +325,7 @@ export function neededFrom(mark: TailMark, checksum: Checksum): (key: Uint8Array
   };
 }
 
-/** Reads and verifies all records that are still needed. Throws `WAL_CORRUPT` if anything is missing. */
+/** WAL recovery: reads and verifies all records that are still needed. Throws `WAL_CORRUPT` if anything is missing. */
 export async function recoverWal(
   databases: readonly Database[],
   mark: TailMark,
@@ -407,7 +410,7 @@ async function newestRecord(databases: readonly Database[], checksum: Checksum):
   throw walCorrupt("wal holds no record");
 }
 
-/** Replays records in their order. Throws `WAL_CORRUPT` if they do not fit together. */
+/** Replays records in order. Throws `WAL_CORRUPT` if they are inconsistent. */
 class Replay {
   readonly #base: EntryId;
   readonly #oldest: number;

@@ -19,16 +19,19 @@ export interface ClusterOptions {
   readonly nodes: number;
   /** Options for every member. They override the defaults. */
   readonly server?: Partial<ServerOptions>;
-  /** Called when a member starts or ends. */
+  /** Called when a member starts or stops. */
   readonly note?: (note: string, member: string, detail: string) => void;
-  /** Gets what the members log. Default: nobody does. */
+  /** Receives the members' logs. Default: nothing is logged. */
   readonly log?: Logger;
   /**
    * How many milliseconds a member pauses after every 16 steps of applying entries. Default: no pauses, so that
    * applying takes no virtual time.
    */
   readonly applyMs?: (member: string) => number;
-  /** Makes the cluster's own choices, such as which revision to compact. Default: drawn from the world's seed. */
+  /**
+   * The source of the cluster's own random choices, such as which revision to compact. Default: derived from the
+   * world's seed.
+   */
   readonly random?: RandomSource;
 }
 
@@ -44,21 +47,26 @@ const OPTIONS: Shape<ClusterOptions> = object(
   "nodes",
 );
 
-/** The pause between two attempts to change the members. */
+/** The backoff between two attempts of a membership change. */
 const ADMIN_PAUSE_MS = 300;
 const ADMIN_CALL_MS = 3_000;
 const CANDIDATE_WAIT_MS = 3_000;
-/** The segments of the log are small, so that even a short run fills and removes many of them. */
+/** The WAL segments are small, so that even a short run fills and removes many of them. */
 const SEGMENT_BYTES = 4_000;
 /** With `applyMs`, a member pauses after this many steps. */
 const APPLY_STEPS = 16;
-/** A member with a damaged disk may end with these errors. */
+/** A member with a corrupt disk may stop with these errors. */
 const DAMAGE: readonly ErrorCode[] = ["WAL_CORRUPT", "STATE_CORRUPT", "DISK_FAILED"];
 
-/** A whole cluster in a `SimulatedWorld`. Its methods start, kill, pause and partition members by name. */
+/**
+ * A whole cluster in a `SimulatedWorld`, with fault injection. Its methods start, kill, pause and partition members by
+ * name.
+ */
 export class SimulatedCluster implements FaultControls {
   readonly world: SimulatedWorld;
-  /** Members that ended with an error that no fault explains. One is enough to fail the run. */
+  /**
+   * The failures of members that stopped with an error that no injected fault explains. One is enough to fail the run.
+   */
   readonly failures: string[] = [];
   /** The highest revision that `compact` may choose, because the checkers still need the later history. */
   compactLimit: () => number = () => Infinity;
@@ -66,9 +74,9 @@ export class SimulatedCluster implements FaultControls {
   readonly #random: RandomSource;
   readonly #founders: readonly string[];
   #names: readonly string[];
-  /** For each member that was added later, by its name: how it finds the cluster. */
+  /** For each member that was added later, by name: how it joins the cluster. */
   readonly #joins = new Map<string, Bootstrap>();
-  /** For each member, the errors that a fault explains. */
+  /** For each member, the errors that an injected fault explains. */
   readonly #tolerated = new Map<string, Set<ErrorCode>>();
   /** The last membership change. The next change waits for it. */
   #changes: Promise<void> = Promise.resolve();
@@ -78,7 +86,7 @@ export class SimulatedCluster implements FaultControls {
   readonly #ids = new Map<string, string>();
   readonly #memberIds = new Map<string, MemberId>();
 
-  /** `start` starts the members. */
+  /** Creates the cluster without starting it. `start` starts the members. */
   constructor(world: SimulatedWorld, options: ClusterOptions) {
     check(OPTIONS, options, "", "BAD_CONFIG");
     this.world = world;
@@ -88,7 +96,7 @@ export class SimulatedCluster implements FaultControls {
     this.#names = this.#founders;
   }
 
-  /** Opens a world from the seed, and starts a cluster in it. Default: three members. */
+  /** Creates a world from the seed, and starts a cluster in it. Default: three members. */
   static async open({
     seed,
     nodes = 3,
@@ -102,22 +110,25 @@ export class SimulatedCluster implements FaultControls {
     throw new Error(`simulation: the cluster does not start: ${cluster.failures.join("; ")}`);
   }
 
-  /** Opens a client of all members, on a machine with this name. `world.host(name)` can pause and kill the machine. */
+  /**
+   * Opens a client of all members, on a simulated host with this name. Use `world.host(name)` to pause or kill that
+   * host.
+   */
   client(name: string): Promise<Client> {
     return simulatedClient(this.world, name, this.names.map(SimulatedCluster.clientUrl));
   }
 
-  /** A member that replaces n2 has a name such as n2-2. */
+  /** The names of the members. A member that replaces n2 has a name such as n2-2. */
   get names(): readonly string[] {
     return this.#names;
   }
 
-  /** Where clients reach a member. A member that replaces n2 has the address of n2. */
+  /** The URL at which clients reach a member. A member that replaces n2 has the address of n2. */
   static clientUrl(name: string): string {
     return `ws://${name.split("-", 1)[0]}:7400`;
   }
 
-  /** Does nothing if the member runs or was removed. `ready()` waits until it runs. */
+  /** Starts a member. Does nothing if it is running or was removed. `ready()` waits until it is running. */
   start(name: string): void {
     const host = this.world.host(name);
     if (host.up || !this.#names.includes(name)) return;
@@ -156,7 +167,7 @@ export class SimulatedCluster implements FaultControls {
     );
   }
 
-  /** A member has ended by itself. That fails the run, unless a fault explains the error. */
+  /** Called when a member has stopped by itself. That fails the run, unless an injected fault explains the error. */
   #ended(name: string, error: unknown, how: "stopped" | "did not open"): void {
     const code = StoreError.is(error) ? error.code : undefined;
     const damaged = this.#tolerated.get(name)?.has("WAL_CORRUPT") === true;
@@ -177,7 +188,7 @@ export class SimulatedCluster implements FaultControls {
     this.#servers.delete(name);
     host.kill(power);
     server?.kill();
-    // Note the id, because `checkSerializable` compares it with the ids in the answers.
+    // Record the id, because `checkSerializable` compares it with the ids in the responses.
     this.#note("stop", this.#ids.get(name) ?? "", `${name}, power ${power}`);
   }
 
@@ -190,14 +201,14 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /**
-   * The members that run, by their names.
+   * The running members, by name.
    * @internal
    */
   get servers(): ReadonlyMap<string, Server> {
     return this.#servers;
   }
 
-  /** The leader with the highest term: an older one may not know yet that another was elected. */
+  /** The leader with the highest term. A stale leader may not know yet that another was elected. */
   get leader(): string | undefined {
     let best: { readonly name: string; readonly term: number } | undefined;
     for (const [name, server] of this.#servers) {
@@ -211,7 +222,7 @@ export class SimulatedCluster implements FaultControls {
     return [...this.#servers].find(([, server]) => server.id === id)?.[0];
   }
 
-  /** Whether all members run, follow one leader in one term, and have applied every committed entry. */
+  /** Whether all members are running, follow one leader in one term, and have applied every committed entry. */
   get converged(): boolean {
     const all = this.names.map((name) => this.#servers.get(name)?.status());
     const first = all[0];
@@ -230,7 +241,10 @@ export class SimulatedCluster implements FaultControls {
     );
   }
 
-  /** Waits until all members run and one leads. Returns false if that takes longer than `limitMs` of virtual time. */
+  /**
+   * Waits until all members are running and one is the leader. Returns false if that takes longer than `limitMs` of
+   * virtual time.
+   */
   async ready(limitMs: number = 30_000): Promise<boolean> {
     const serves = (server: Server | undefined): boolean => server !== undefined && server.begun === undefined;
     return this.world.until(
@@ -239,7 +253,7 @@ export class SimulatedCluster implements FaultControls {
     );
   }
 
-  /** Drops all messages from one member to another. */
+  /** Creates a one-way network partition: drops all messages from one member to another. */
   cut(from: string, to: string): void {
     this.world.network.cut(from, to);
   }
@@ -248,7 +262,7 @@ export class SimulatedCluster implements FaultControls {
     for (const from of this.names) for (const to of this.names) if (from !== to) this.world.network.heal(from, to);
   }
 
-  /** Loses, repeats, reorders or delays messages between all members. `undefined` ends all this trouble. */
+  /** Drops, duplicates, reorders or delays messages between all members. `undefined` removes all these link faults. */
   trouble(trouble: Partial<LinkTrouble> | undefined): void {
     const { network } = this.world;
     for (const from of this.names) {
@@ -287,7 +301,10 @@ export class SimulatedCluster implements FaultControls {
     this.world.host(name).disk.fillUp(full ? randomInt(this.#random, 0, 2_000) : undefined);
   }
 
-  /** With `rate` 2, the member's clock runs twice as fast as true time. `jumpMs` moves its time of day. */
+  /**
+   * Injects clock skew. With `rate` 2, the member's clock runs twice as fast as true time. `jumpMs` shifts its wall
+   * clock.
+   */
   setClock(name: string, rate: number, jumpMs: number): void {
     const { drift } = this.world.host(name);
     drift.rate = rate;
@@ -307,14 +324,14 @@ export class SimulatedCluster implements FaultControls {
       .catch(() => {});
   }
 
-  /** Flips a few bits on the disk of a member. If the member notices the damage, it is replaced. */
+  /** Corrupts a member's disk by flipping a few bits. If the member detects the corruption, it is replaced. */
   damage(name: string): string {
     if (!this.#names.includes(name)) return "gone";
-    // If two disks were damaged, or one while a new voter has not started yet, the majority could be lost for good.
+    // If two disks were corrupt, or one while a new voter has not started yet, the quorum could be lost permanently.
     if (this.#damaged !== undefined || this.#changesUnderWay > 0) return "not while another is replaced";
     this.#tolerate(name, DAMAGE);
     this.kill(name, "stays");
-    // Flip several bits, because a single one is often in data that nobody reads any more.
+    // Flip several bits, because a single flip often hits data that is never read again.
     const { disk } = this.world.host(name);
     const flips = Array.from({ length: randomInt(this.#random, 1, 16) }, () => disk.flip());
     const what = flips.find((flip) => flip !== undefined) ?? "nothing there";
@@ -323,8 +340,8 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /**
-   * Removes a member, and adds a new one with an empty disk in its place. If another member has a damaged disk,
-   * replaces that member instead. Resolves when the new member runs and may vote.
+   * Removes a member, and adds a new one with an empty disk in its place. If another member has a corrupt disk,
+   * replaces that member instead. Resolves when the new member is running and is a voter.
    */
   replace(name: string): Promise<void> {
     return this.#change(this.#damaged ?? name, async (name) => {
@@ -336,7 +353,7 @@ export class SimulatedCluster implements FaultControls {
     });
   }
 
-  /** Adds a learner, promotes it, and removes it after `stayMs`. Does nothing while a member has a damaged disk. */
+  /** Adds a learner, promotes it, and removes it after `stayMs`. Does nothing while a member has a corrupt disk. */
   async visit(stayMs: number): Promise<void> {
     if (this.#damaged !== undefined) return;
     await this.#change(undefined, async () => {
@@ -352,7 +369,7 @@ export class SimulatedCluster implements FaultControls {
 
   /**
    * Stalls the disk of a follower and kills the leader. If the follower becomes a candidate, cuts its power before its
-   * vote is on disk. Returns whether that happened.
+   * vote is persisted. Returns whether that happened.
    */
   async crashCandidate(): Promise<boolean> {
     const leader = this.leader;
@@ -378,7 +395,7 @@ export class SimulatedCluster implements FaultControls {
     return crashed;
   }
 
-  /** Runs the changes one after the other. Skips a change if its member was removed before its turn. */
+  /** Serializes membership changes. Skips a change if its member was removed while the change was queued. */
   #change(of: string | undefined, work: (name: string) => Promise<void>): Promise<void> {
     this.#changesUnderWay += 1;
     const done = this.#changes
@@ -390,7 +407,7 @@ export class SimulatedCluster implements FaultControls {
     return done;
   }
 
-  /** The member with a damaged disk. It may notice the damage at any time. */
+  /** The member with a corrupt disk. It may detect the corruption at any time. */
   get #damaged(): string | undefined {
     return this.#names.find((name) => this.#tolerated.get(name)?.has("WAL_CORRUPT") === true);
   }
@@ -419,7 +436,7 @@ export class SimulatedCluster implements FaultControls {
     this.#names = [...this.#names, name];
     this.start(name);
     if (!asLearner) {
-      // Wait until the new voter runs. Otherwise the next change might find no majority.
+      // Wait until the new voter is running. Otherwise the next change might find no quorum.
       while (this.#names.includes(name) && this.#servers.get(name) === undefined)
         await sleep(this.world.clock, ADMIN_PAUSE_MS);
       return;
@@ -430,7 +447,7 @@ export class SimulatedCluster implements FaultControls {
     );
   }
 
-  /** Repeats the request until the leader shows that the change is `done`. */
+  /** Retries the request until the leader shows that the change is `done`. */
   async #admin(done: (leader: Server) => boolean, request: () => Request): Promise<Server> {
     for (;;) {
       const server = this.leader === undefined ? undefined : this.#servers.get(this.leader);
@@ -445,7 +462,9 @@ export class SimulatedCluster implements FaultControls {
     }
   }
 
-  /** Whether the member carried out the request. If the member is killed meanwhile, its own promise never settles. */
+  /**
+   * Whether the member executed the request. If the member is killed in the meantime, its own promise never settles.
+   */
   async #answers(server: Server, request: Request): Promise<boolean> {
     const answer = server.handle(request, { timeoutMs: ADMIN_CALL_MS }, THE_MEMBER).then(
       () => true,
@@ -479,8 +498,8 @@ function describeCause(error: unknown): string {
 export const MAX_FRAME_BYTES: number = 64 << 20;
 
 /**
- * Opens a client on a machine of its own. By default, `preferLeader` is random, so that half of the clients also ask
- * followers.
+ * Opens a client on its own host. By default, `preferLeader` is random, so that half of the clients also send requests
+ * to followers.
  * @internal
  */
 export function simulatedClient(

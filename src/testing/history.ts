@@ -1,14 +1,14 @@
 /**
- * The requests of clients and their answers, as JSON Lines (docs/reference/history-format.md):
+ * The operation history: the clients' requests and responses, as JSON Lines (docs/reference/history-format.md):
  *
  *   {"type":"invoke","time":12.5,"process":1,"op":7,"request":{"kind":"put","key":"a","value":"7"}}
  *   {"type":"ok","time":14,"process":1,"op":7,"result":{"kind":"put","member":"8e9e","revision":5}}
  *   {"type":"fail","time":14,"process":1,"op":7,"error":"NO_LEADER"}     it did not happen
  *   {"type":"info","time":99,"process":1,"op":7,"error":"TIMEOUT"}       it may have happened, or may still happen
- *   {"type":"note","time":99,"note":"crash","member":"8e9e","detail":""} an event that is no operation
+ *   {"type":"note","time":99,"note":"crash","member":"8e9e","detail":""} any other event
  *
- * `time` is in milliseconds. `process` is the number of a client, which has at most one operation under way. `revision`
- * is the one in the answer's header.
+ * `time` is in milliseconds. `process` is the number of a client, which has at most one operation in flight. `revision`
+ * is from the response header.
  */
 
 /** A condition of a transaction. */
@@ -22,7 +22,7 @@ export type HistoryOp =
   | { readonly kind: "put"; readonly key: string; readonly value: string }
   | { readonly kind: "delete"; readonly key: string; readonly end?: string };
 
-/** A transaction. It compares only for equality, which is enough for compare-and-set. */
+/** A transaction. It compares only for equality, which is enough for compare-and-swap. */
 export interface HistoryTxn {
   readonly kind: "txn";
   readonly compare: readonly HistoryCompare[];
@@ -48,7 +48,7 @@ export type HistoryOpResult =
   | { readonly kind: "put" }
   | { readonly kind: "delete"; readonly deleted: number };
 
-/** The answer to a client. */
+/** The response to a client. */
 export type HistoryResult = { readonly member: string; readonly revision: number } & (
   | HistoryOpResult
   | { readonly kind: "txn"; readonly succeeded: boolean; readonly results: readonly HistoryOpResult[] }
@@ -84,10 +84,10 @@ export type HistoryRecord =
       readonly member: string;
       readonly detail: string;
     }
-  /** A fault has two records with the same `id`: its beginning and its end. */
+  /** A fault has two records with the same `id`: its start and its end. */
   | ({ readonly type: "fault"; readonly time: number } & FaultEvent);
 
-/** The beginning or the end of a fault. */
+/** The start or the end of a fault. */
 export interface FaultEvent {
   readonly fault: string;
   readonly id: number;
@@ -95,7 +95,7 @@ export interface FaultEvent {
   readonly detail: string;
 }
 
-/** A request with its answer. `returned` is Infinity if the outcome is unknown. */
+/** A request with its response. `returned` is Infinity if the outcome is unknown. */
 export interface Operation {
   readonly op: number;
   readonly process: number;
@@ -108,7 +108,7 @@ export interface Operation {
 }
 
 /**
- * Records what clients do, for the checkers. `Other` is the type of further records.
+ * Records the clients' operations, for the checkers. `Other` is the type of additional custom records.
  *
  * @example
  * const history = new History();
@@ -123,12 +123,12 @@ export class History<Other extends { readonly type: string } = never> {
   readonly #onRecord: ((line: string) => void) | undefined;
   #ops = 0;
 
-  /** `onRecord` gets each record as a line of JSON. */
+  /** `onRecord` receives each record as a line of JSON. */
   constructor(onRecord?: (line: string) => void) {
     this.#onRecord = onRecord;
   }
 
-  /** Records a call, and returns the number of the operation. */
+  /** Records an invocation, and returns the number of the operation. */
   invoke(time: number, process: number, request: HistoryRequest): number {
     const op = this.#ops++;
     this.add({ type: "invoke", time, process, op, request });
@@ -153,12 +153,12 @@ export class History<Other extends { readonly type: string } = never> {
     return operationsOf(this.records);
   }
 
-  /** The history as a file (docs/reference/history-format.md). */
+  /** Serializes the history as JSON Lines (docs/reference/history-format.md). */
   toJsonLines(): string {
     return this.records.map((record) => `${JSON.stringify(record)}\n`).join("");
   }
 
-  /** Throws if the text is malformed. */
+  /** Parses a history from JSON Lines. Throws if the text is malformed. */
   static parse<Other extends { readonly type: string } = never>(text: string): History<Other> {
     const history = new History<Other>();
     for (const line of text.split("\n")) {
@@ -175,7 +175,7 @@ function isOfOperation(record: { readonly type: string }): record is Extract<His
   return ["invoke", "ok", "fail", "info"].includes(record.type);
 }
 
-/** The operations of a history, in the order of their calls. */
+/** The operations of a history, in invocation order. */
 export function operationsOf(records: readonly { readonly type: string }[]): Operation[] {
   const open = new Map<number, Operation>();
   for (const record of records.filter(isOfOperation)) {

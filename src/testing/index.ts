@@ -1,7 +1,8 @@
 /// <reference types="node" preserve="true" />
 /**
- * `quorate/testing`: clusters with simulated faults, and checks of what a program did there. quorate's own tests build on
- * them: test/robustness/framework. Like `quorate`, this brings Node's types along.
+ * `quorate/testing`: deterministic simulation of clusters with fault injection, and checkers for what an application
+ * did in them. quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in
+ * Node's types.
  */
 
 // --- Simulated clusters: docs/guide/testing.md ---

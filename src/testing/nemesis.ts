@@ -1,6 +1,6 @@
 /**
- * Draws faults from the seed. Each run has only some kinds of faults (swarm testing), because some bugs only appear if
- * certain faults are missing.
+ * The nemesis: fault injection driven by the seed. Each run has only some kinds of faults (swarm testing), because some
+ * bugs appear only when certain faults are absent.
  */
 import { badConfig } from "../base/errors.ts";
 import { type RandomSource, randomInt } from "../base/prng.ts";
@@ -50,10 +50,13 @@ export const FAULT_KINDS = [
   "candidate crash",
   "leader isolation",
 ] as const;
-/** "sleeping leader" strikes only if `kinds` names it. In `FAULT_KINDS`, it would change the runs of all old seeds. */
+/**
+ * "sleeping leader" is injected only if `kinds` names it. Adding it to `FAULT_KINDS` would change the runs of all
+ * existing seeds.
+ */
 export type FaultKind = (typeof FAULT_KINDS)[number] | "sleeping leader";
 
-/** The chance that a message is lost, sent twice or reordered, and its delay. */
+/** The probabilities that a message is lost, duplicated or reordered, and its delay. */
 export interface LinkTrouble {
   readonly loss: number;
   readonly duplicate: number;
@@ -61,41 +64,44 @@ export interface LinkTrouble {
   readonly delayMs: number;
 }
 
-/** What a `Nemesis` controls: a `SimulatedCluster`, or a system of your own. */
+/** The system that a `Nemesis` injects faults into: a `SimulatedCluster`, or your own. */
 export interface FaultControls {
   readonly names: readonly string[];
   /** The leader, if it is known. */
   readonly leader: string | undefined;
-  /** Drops all messages from one member to the other. */
+  /** Creates a one-way network partition: drops all messages from one member to the other. */
   cut(from: string, to: string): void;
-  /** Ends all cuts. */
+  /** Heals all network partitions. */
   healCuts(): void;
   trouble(trouble: Partial<LinkTrouble> | undefined): void;
   kill(name: string, power: Power): void;
-  /** Does nothing if the member runs. */
+  /** Starts a member. Does nothing if it is running. */
   start(name: string): void;
   stallDisk(name: string, stalled: boolean): void;
   pause(name: string, paused: boolean): void;
   transferLeadership(): void;
   fillDisk(name: string, full: boolean): void;
-  /** With `rate` 2, the member's clock runs twice as fast as true time. `jumpMs` moves its time of day. */
+  /**
+   * Injects clock skew. With `rate` 2, the member's clock runs twice as fast as true time. `jumpMs` shifts its wall
+   * clock.
+   */
   setClock(name: string, rate: number, jumpMs: number): void;
   /** Compacts the history up to some revision. */
   compact(): void;
-  /** Does nothing if another disk is damaged. Returns a description for the history. */
+  /** Corrupts a member's disk, unless another disk is already corrupt. Returns a description for the history. */
   damage(name: string): string;
   /** Removes a member and its disk, and adds a new member in its place. */
   replace(name: string): Promise<void>;
   /** Adds a member, and removes it after `stayMs`. */
   visit(stayMs: number): Promise<void>;
-  /** Crashes a candidate before its vote is on disk. Returns false if no member became a candidate. */
+  /** Crashes a candidate before its vote is persisted. Returns false if no member became a candidate. */
   crashCandidate(): Promise<boolean>;
 }
 
-/** The longest time that a leader stays paused while the others elect a new one. */
+/** The maximum time that a leader stays paused while the others elect a new one. */
 const SUCCESSION_MS = 8_000;
 
-/** The highest rate of a member's clock. 1 is true time. If the leader's clock is fast, leases end early. */
+/** The maximum rate of a member's clock. 1 is true time. If the leader's clock is fast, leases expire early. */
 export const FASTEST_CLOCK = 1.3;
 
 /** Options of `Nemesis`. */
@@ -103,13 +109,13 @@ export interface NemesisOptions {
   readonly clock: Clock;
   readonly random: RandomSource;
   readonly controls: FaultControls;
-  /** Called when a fault begins, and when it ends. */
+  /** Called when a fault starts, and when it ends. */
   readonly onFault: (fault: FaultEvent) => void;
-  /** Names of the faults that may strike. Default: about half of `FAULT_KINDS`, at least two. */
+  /** The names of the faults to inject. Default: about half of `FAULT_KINDS`, at least two. */
   readonly kinds?: readonly string[];
-  /** Your own faults by name. A fault strikes only if `kinds` names it. */
+  /** Your own faults, by name. A fault is injected only if `kinds` names it. */
   readonly custom?: Readonly<Record<string, CustomFault>>;
-  /** Mean pause between two faults, in milliseconds. Two sequences of faults run at once. Default 2,000. */
+  /** The mean interval between two faults, in milliseconds. Two sequences of faults run concurrently. Default 2,000. */
   readonly meanPauseMs?: number;
 }
 
@@ -126,7 +132,7 @@ const OPTIONS: Shape<NemesisOptions> = object(
   ...(["clock", "random", "controls", "onFault"] as const),
 );
 
-/** A fault of your own. Call `begin` when it strikes, and `end` when it is over. */
+/** A custom fault. Call `begin` when you inject it, and `end` when it is over. */
 export type CustomFault = (strike: {
   readonly random: RandomSource;
   /** A random duration for this fault, in milliseconds. Some are shorter than an election, others longer. */
@@ -136,7 +142,9 @@ export type CustomFault = (strike: {
   wait(ms: number): Promise<void>;
 }) => Promise<void>;
 
-/** Causes faults in any system that has `FaultControls`. The seed decides which faults strike, and when. */
+/**
+ * Injects faults into any system that implements `FaultControls`. The seed decides which faults are injected, and when.
+ */
 export class Nemesis {
   readonly kinds: readonly string[];
   readonly counts: Map<string, number> = new Map();
@@ -146,7 +154,7 @@ export class Nemesis {
   #faults = 0;
   #bag: string[] = [];
 
-  /** `start()` starts the faults. Throws `BAD_CONFIG` if an option is wrong. */
+  /** `start()` starts injecting faults. Throws `BAD_CONFIG` if an option is invalid. */
   constructor(options: NemesisOptions) {
     check(OPTIONS, options, "", "BAD_CONFIG");
     this.#options = options;
@@ -163,7 +171,7 @@ export class Nemesis {
     this.#running = [this.#sequence(), this.#sequence()];
   }
 
-  /** Waits until the current faults end, then repairs everything and starts all members. */
+  /** Waits until the current faults are over, then heals everything and starts all members. */
   async stop(): Promise<void> {
     this.#stopping = true;
     await Promise.all(this.#running);
@@ -184,7 +192,7 @@ export class Nemesis {
     while (!this.#stopping) {
       await this.#wait(random() * 2 * (this.#options.meanPauseMs ?? 2_000));
       if (this.#stopping) return;
-      // Each kind strikes once before any kind strikes again.
+      // Each kind is injected once before any kind is injected again.
       if (this.#bag.length === 0) this.#bag = [...this.kinds];
       const [kind] = this.#bag.splice(randomInt(random, 0, this.#bag.length - 1), 1) as [string];
       this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1);
@@ -219,7 +227,7 @@ export class Nemesis {
       heal();
       end(ended);
     };
-    /** A state of a member that lasts for a while. */
+    /** Switches a fault on for one member, and off again after a while. */
     const turn = (set: (isOn: boolean) => void): Promise<void> =>
       strike(
         name,
@@ -298,14 +306,14 @@ export class Nemesis {
       case "leadership transfer":
         return once("", () => controls.transferLeadership());
       case "leader isolation": {
-        // For a while, clients still write to the isolated leader. When it rejoins, it must cut these entries from its
-        // log.
+        // For a while, clients still write to the isolated leader. When it rejoins, it must truncate these entries from
+        // its log.
         const leader = controls.leader ?? name;
         return strike(leader, () => part([leader], others(leader)), healCuts, { ms: 1_500 + lasting / 2 });
       }
       case "sleeping leader": {
-        // The leader sleeps while the others replace it. It wakes up without a connection, and still believes that it
-        // leads. It must not answer the reads that it got before.
+        // The leader is paused while the others replace it. It resumes while still partitioned, and believes that it is
+        // the leader. It must not serve the reads that it received before, because they would be stale.
         const leader = controls.leader ?? name;
         begin(leader);
         part([leader], others(leader));
@@ -319,7 +327,7 @@ export class Nemesis {
         return;
       }
       case "bridge": {
-        // The other members form two halves that do not reach each other. `name` reaches both (B32).
+        // The other members form two halves that cannot reach each other. `name` reaches both (B32).
         const left = others(name).filter((_, i) => i % 2 === 0);
         const right = others(name).filter((_, i) => i % 2 === 1);
         return strike(name, () => part(left, right), healCuts);

@@ -1,7 +1,7 @@
 /**
  * The disk as a simulated process sees it. Once the process is dead, its asynchronous calls neither start nor return.
- * Synchronous calls change nothing on the disk. A write that had already begun still reaches the disk, as with a real
- * kernel.
+ * Synchronous calls change nothing on the disk. A write that was already in flight still reaches the disk, as with a
+ * real kernel.
  */
 import type { Database, DatabaseIterator, DatabaseSnapshot, DatabaseWriter, Disk, DiskFile } from "../platform/disk.ts";
 import type { Gate, HostClock } from "./virtual-clock.ts";

@@ -1,4 +1,4 @@
-/** A running hash of the events in a simulated world. Equal seeds must give equal hashes. */
+/** A running hash of the events in a simulated world, to check determinism. Equal seeds must give equal hashes. */
 export class Trace {
   #low = 0xdeadbeef;
   #high = 0x41c6ce57;
@@ -17,7 +17,7 @@ export class Trace {
     this.number(10);
   }
 
-  /** Also mixes in the first 12 bits after the point, because times have fractions. */
+  /** Also mixes in the first 12 fractional bits, because times have fractions. */
   number(value: number): void {
     this.#low = Math.imul(this.#low ^ value, 0x9e3779b1);
     this.#high = Math.imul(this.#high ^ (value * 0x1000), 0x5f356495);

@@ -10,7 +10,7 @@ interface Event {
 
 const before = (a: Event, b: Event): boolean => a.time < b.time || (a.time === b.time && a.sequence < b.sequence);
 
-/** A fixed day, so that no run depends on the real one. */
+/** A fixed date, so that no run depends on the real one. */
 const WALL_ORIGIN = 1_700_000_000_000;
 
 export class VirtualClock implements Clock {
@@ -27,14 +27,15 @@ export class VirtualClock implements Clock {
     return WALL_ORIGIN + this.#now;
   }
 
-  /** Events run so far. */
+  /** The number of events run so far. */
   get events(): number {
     return this.#events;
   }
 
   after(ms: number, callback: () => void): Timer {
     let time = this.#now + Math.max(0, ms);
-    // The sum may be rounded down to `now`. Time must still go on, or a loop that waits for a moment never ends.
+    // The sum may be rounded down to `now`. Time must still advance, or a loop that waits for a point in time never
+    // ends.
     if (ms > 0 && time === this.#now) time *= 1 + Number.EPSILON;
     const event = this.#push(time, callback);
     return {
@@ -58,7 +59,7 @@ export class VirtualClock implements Clock {
     return this.#heap[0]?.time;
   }
 
-  /** Moves time to the next event and runs its callback. Returns false if there is none. */
+  /** Advances time to the next event and runs its callback. Returns false if there is none. */
   runNext(): boolean {
     if (this.nextTime() === undefined) return false;
     const event = this.#pop();
@@ -70,7 +71,7 @@ export class VirtualClock implements Clock {
     return true;
   }
 
-  /** Does nothing if an event is due before `time`. */
+  /** Advances the clock to `time`. Does nothing if an event is due earlier. */
   advanceTo(time: number): void {
     if (time > this.#now && (this.nextTime() ?? Infinity) >= time) this.#now = time;
   }
@@ -140,7 +141,7 @@ export class Gate {
     if (this.#state === "running") this.#state = "paused";
   }
 
-  /** Schedules the held callbacks for now, in the order in which they came. */
+  /** Schedules the held callbacks to run now, in arrival order. */
   resume(): void {
     if (this.#state !== "paused") return;
     this.#state = "running";
@@ -155,7 +156,7 @@ export class Gate {
   }
 }
 
-/** The clock of a machine. It may run fast or slow, and its time of day may jump, but `now()` never goes back. */
+/** The clock of a host. It may run fast or slow, and its wall clock may jump, but `now()` is monotonic. */
 export class ClockDrift {
   readonly #clock: VirtualClock;
   #rate = 1;
@@ -235,7 +236,7 @@ export class HostClock implements Clock {
     this.#clock.defer(() => this.run(callback));
   }
 
-  /** Runs the callback for something that arrives from outside, such as a message. */
+  /** Runs the callback of an external event, such as an incoming message. */
   run(callback: () => void): void {
     this.#pass(0, callback);
   }

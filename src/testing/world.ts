@@ -1,7 +1,7 @@
 /**
- * A simulated world for members and clients. It has virtual time, and a network and disks that fail on demand. It runs
- * one event, then all promise callbacks that follow from this event, then the next event. So the same seed gives the
- * same run.
+ * Deterministic simulation: a world for members and clients, with virtual time, and a network and disks that fail on
+ * demand. It runs one event, then all promise callbacks that follow from this event, then the next event. So the same
+ * seed gives the same run.
  */
 import { encodeUtf8, toHex } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
@@ -23,7 +23,7 @@ import { guardDisk } from "./process-disk.ts";
 import { Trace } from "./trace.ts";
 import { ClockDrift, Gate, HostClock, VirtualClock } from "./virtual-clock.ts";
 
-/** A turn of Node's event loop is expensive, so this many events share it. */
+/** An iteration of Node's event loop is expensive, so this many events share one. */
 const EVENTS_A_TURN = 64;
 
 /** Options of `SimulatedWorld`. */
@@ -34,14 +34,14 @@ export interface WorldOptions {
    * @internal
    */
   readonly keepTrace?: boolean;
-  /** The shortest and the longest time of a synchronous write, in milliseconds. Default: writes take no time. */
+  /** The minimum and maximum latency of a synchronous write, in milliseconds. Default: writes take no time. */
   readonly syncMs?: readonly [number, number];
   /**
-   * The shortest and the longest latency of the network in one direction, in milliseconds. Default 0.2 to 2 ms.
+   * The minimum and maximum one-way network latency, in milliseconds. Default 0.2 to 2 ms.
    * @internal
    */
   readonly latencyMs?: readonly [number, number];
-  /** The memory of each machine. It limits the keys of a member. Default: no limit. */
+  /** The memory of each host, in bytes. It limits how many keys a member can hold. Default: no limit. */
   readonly memoryBytes?: number;
 }
 
@@ -55,7 +55,7 @@ const OPTIONS: Shape<WorldOptions> = object(
 );
 
 /**
- * What a process gets from the world when it starts.
+ * The platform that a process gets from the world when it starts.
  * @internal
  */
 export interface ProcessWorld {
@@ -71,7 +71,7 @@ export interface ProcessWorld {
   readonly memoryBytes: number | undefined;
 }
 
-/** Simulates time, network, disks and chance. The same seed gives the same run. */
+/** A deterministic simulation of time, network, disks and randomness. The same seed gives the same run. */
 export class SimulatedWorld {
   readonly seed: number;
   /** @internal */
@@ -96,7 +96,10 @@ export class SimulatedWorld {
     this.network = new MemoryNetwork({ clock: this.clock, random, ...(latencyMs && { latencyMs }) });
   }
 
-  /** Returns random numbers that depend only on the seed and the label. So a new label changes no other numbers. */
+  /**
+   * Returns a random source that depends only on the seed and the label. So adding a label does not change any other
+   * source.
+   */
   random(label: string): RandomSource {
     let mixed = this.seed >>> 0;
     for (let i = 0; i < label.length; i++) mixed = Math.imul(mixed ^ label.charCodeAt(i), 0x01000193) >>> 0;
@@ -110,8 +113,8 @@ export class SimulatedWorld {
   }
 
   /**
-   * Runs each event in an immediate of its own. Between two immediates, Node.js runs all promise callbacks. So an event
-   * is complete before the next one begins (docs/internals/decisions/0010).
+   * Runs each event in its own immediate. Between two immediates, Node.js runs all promise callbacks. So an event
+   * completes before the next one starts (docs/internals/decisions/0010).
    */
   #run(wanted: () => boolean, take: () => void = () => void this.#take()): Promise<void> {
     return new Promise((resolve, reject) => {
@@ -139,7 +142,7 @@ export class SimulatedWorld {
     });
   }
 
-  /** The machine with this name. The first call creates it. */
+  /** Returns the host with this name. The first call creates it. */
   host(name: string): Host {
     let host = this.#hosts.get(name);
     if (host === undefined) {
@@ -149,7 +152,7 @@ export class SimulatedWorld {
     return host;
   }
 
-  /** Resolves with false if no event is left. */
+  /** Runs one event. Resolves with false if no event is left. */
   async step(): Promise<boolean> {
     let more: boolean | undefined;
     await this.#run(
@@ -171,7 +174,7 @@ export class SimulatedWorld {
     await this.runUntil(this.clock.now() + ms);
   }
 
-  /** Resolves with false if `holds` is not true within `limitMs`. */
+  /** Runs events until `holds` returns true. Resolves with false if that does not happen within `limitMs`. */
   async until(holds: () => boolean, limitMs: number): Promise<boolean> {
     const end = this.clock.now() + limitMs;
     let held = false;
@@ -196,10 +199,10 @@ export class SimulatedWorld {
   }
 }
 
-/** What a crash does to the disk: "stays" keeps everything, "cut" loses unsynced data, "torn" keeps part of it. */
+/** What a crash does to the disk: "stays" keeps everything, "cut" loses unsynced data, and "torn" keeps part of it. */
 export type Power = "stays" | "cut" | "torn";
 
-/** A machine. Its disk and its clock outlive its processes. */
+/** A simulated machine. Its disk and its clock outlive its processes. */
 export class Host {
   readonly name: string;
   readonly #world: SimulatedWorld;
@@ -224,7 +227,7 @@ export class Host {
     return this.#disk;
   }
 
-  /** Gives the machine a new, empty disk. The machine must be down. */
+  /** Gives the host a new, empty disk. The host must be down. */
   replaceDisk(): void {
     if (this.up) throw new Error(`simulation: ${this.name} is running`);
     this.#disk = this.#newDisk();
@@ -275,7 +278,7 @@ export class Host {
     };
   }
 
-  /** Kills the process on this machine, and breaks its connections. `power` says what happens to the disk. */
+  /** Kills the process on this host, and breaks its connections. `power` says what happens to the disk. */
   kill(power: Power): void {
     this.#pauseGate.resume();
     this.#lifeGate?.stop();
@@ -286,7 +289,7 @@ export class Host {
     else this.disk.release();
   }
 
-  /** Like SIGSTOP. Messages for the machine wait. */
+  /** Pauses the process, like SIGSTOP. Messages to the host are queued. */
   pause(): void {
     this.#pauseGate.pause();
   }
@@ -308,8 +311,8 @@ export function randomOf(source: RandomSource): Random {
 }
 
 /**
- * Hashing a password takes virtual time. So a test can delete a user while the member still hashes the password. As on
- * Node.js, a member hashes one password at a time, and refuses further ones if too many wait.
+ * Hashing a password takes virtual time, so a test can delete a user while the member is still hashing the password. As
+ * on Node.js, a member hashes one password at a time, and rejects further ones if too many are queued.
  */
 function passwordsOf(clock: HostClock, random: RandomSource): Passwords {
   let waiting = 0;
@@ -317,7 +320,7 @@ function passwordsOf(clock: HostClock, random: RandomSource): Passwords {
   const hashOf = (password: string, salt: string): string =>
     `${salt}.${toHex(hmacStandIn(encodeUtf8(salt), encodeUtf8(password)))}`;
   const slowly = async <T>(result: T): Promise<T> => {
-    // One more is under way.
+    // The count includes the one hash in progress.
     if (waiting > PASSWORDS_WAITING_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     waiting += 1;
     const ms = 20 + 80 * random();
@@ -335,7 +338,7 @@ function passwordsOf(clock: HostClock, random: RandomSource): Passwords {
   };
 }
 
-/** Takes the place of HMAC. It is not secure, but deterministic and different for each key. */
+/** A stand-in for HMAC. It is not secure, but deterministic and different for each key. */
 function hmacStandIn(key: Uint8Array, data: Uint8Array): Uint8Array {
   const tag = new Uint8Array(32);
   const view = new DataView(tag.buffer);
@@ -352,7 +355,7 @@ interface SimulatedExchange extends HttpExchange {
   within(guard: (connection: Connection) => Connection, clock: HostClock): HttpExchange;
 }
 
-/** The network for one process. Messages wait while the process is paused, and are dropped once it is dead. */
+/** The network as one process sees it. Messages are queued while the process is paused, and dropped once it is dead. */
 function guardNetwork(world: SimulatedWorld, name: string, clock: HostClock, life: Gate): Network {
   const inner = world.network.endpoint(name);
   const guard = (connection: Connection): Connection => {
@@ -374,7 +377,7 @@ function guardNetwork(world: SimulatedWorld, name: string, clock: HostClock, lif
     };
     connection.onFrame = (frame) => {
       world.trace.number(crc32(frame));
-      // The frame may wait here, because the network has made a copy for the receiver.
+      // It is safe to hold the frame here, because the network has made a copy for the receiver.
       clock.run(() => guarded.onFrame(frame));
     };
     connection.onClose = (reason) => clock.run(() => guarded.onClose(reason));

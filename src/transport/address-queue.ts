@@ -1,6 +1,6 @@
 /**
- * Connections in the order of their arrival, by the address that they come from. If one must be closed, it is the oldest
- * of the address that has most. So a flood from one machine does not push out the connections of others.
+ * The eviction queue for connections: in order of arrival, grouped by remote address. The victim is the oldest
+ * connection of the address that has the most. So a flood from one machine does not evict the connections of others.
  */
 export class AddressQueue<T> {
   readonly #addresses = new Map<T, string>();

@@ -10,8 +10,8 @@ export interface Address {
 }
 
 /**
- * Reads "ws://host:port". A path may follow, for a proxy. etcd's "http://host:port" means the same address. Throws
- * `BAD_CONFIG` for anything else, also if the address has a user, a query or a fragment.
+ * Parses "ws://host:port". A path may follow, for a proxy. etcd's "http://host:port" means the same address. Throws
+ * `BAD_CONFIG` for anything else, including an address with a user, a query or a fragment.
  */
 export function parseAddress(url: string): Address {
   const parsed = parse(url);
@@ -22,10 +22,10 @@ export function parseAddress(url: string): Address {
   const { username, password, search, hash, host, pathname } = parsed;
   const unread =
     username + password !== "" ? "a user" : search !== "" ? "a query" : hash !== "" ? "a fragment" : undefined;
-  // Do not repeat the whole address in the error, because it may have a password.
+  // Do not echo the whole address in the error, because it may contain a password.
   if (unread !== undefined) throw badConfig(`an address cannot have ${unread}: write ${parsed.protocol}//${host}`);
   return {
-    // "localhost." is the same name, written as a complete domain name.
+    // "localhost." is the same name, fully qualified.
     host: parsed.hostname === "localhost." ? "localhost" : parsed.hostname.replace(/^\[|\]$/g, ""),
     port: parsed.port === "" ? (secure ? 443 : 80) : Number(parsed.port),
     secure,
@@ -75,7 +75,7 @@ export function isSameAddress(one: string, other: string): boolean {
   return normal(one) === normal(other);
 }
 
-/** Writes equal addresses in one form. A text that is no address stays as it is. */
+/** Normalizes an address, so that equal addresses have one form. Text that is not an address is returned unchanged. */
 function normal(url: string): string {
   try {
     const { host, port, secure, path } = parseAddress(url);
@@ -89,12 +89,12 @@ export function formatAddress(host: string, port: number, secure = false): strin
   return `${secure ? "wss" : "ws"}://${host.includes(":") ? `[${host}]` : host}:${port}`;
 }
 
-/** The close frame of a WebSocket has room for 123 bytes. */
+/** The reason in a WebSocket close frame is limited to 123 bytes. */
 const REASON_BYTES = 120;
 const encoder = new TextEncoder();
 const scratch = new Uint8Array(REASON_BYTES);
 
-/** Cuts a close reason to `REASON_BYTES`, never within a character. */
+/** Truncates a close reason to `REASON_BYTES`, never within a character. */
 export function closeReason(text: string): string {
   return text.slice(0, encoder.encodeInto(text, scratch).read);
 }

@@ -1,6 +1,7 @@
 /**
- * The client's end of a connection to one member. Every call ends: with its answer, at its deadline, by its signal, or
- * with the connection. If a call fails, the error says whether the request can have reached the server.
+ * The WebSocket channel: the client's end of a connection to one member. Every call settles: with its response, at its
+ * deadline, by its signal, or when the connection is lost. If a call fails, the error says whether the request may have
+ * reached the server.
  */
 import { onceAborted } from "../base/abort.ts";
 import { encodeUtf8, get32 } from "../base/bytes.ts";
@@ -51,17 +52,17 @@ import { WaitingCalls } from "./pending-calls.ts";
 export interface ChannelOptions {
   readonly clock: Clock;
   readonly log: Logger;
-  /** The longest wait for the server's hello, in milliseconds. Each step of a login may take as long again. */
+  /** The timeout for the server's hello, in milliseconds. Each step of authentication gets the same timeout again. */
   readonly timeoutMs: number;
-  /** Aborts when the client is closed. Ends the channel, or the attempt to connect. */
+  /** Aborts when the client is closed. Closes the channel, or cancels the attempt to connect. */
   readonly signal?: AbortSignal | undefined;
-  /** The largest request in bytes. The server has a limit too. Default 2 MiB, like etcd's clients. */
+  /** The maximum request size in bytes. The server has a limit too. Default 2 MiB, like etcd's clients. */
   readonly maxSendBytes?: number | undefined;
-  /** The largest answer in bytes. A larger answer ends only its own call. Default: what fits into a frame. */
+  /** The maximum response size in bytes. A larger response fails only its own call. Default: what fits into a frame. */
   readonly maxReceiveBytes?: number | undefined;
-  /** The most calls under way. The server has a limit too. */
+  /** The maximum number of calls in flight. The server has a limit too. */
   readonly maxCalls?: number | undefined;
-  /** The most bytes of the requests of all calls under way. The server has a limit too. */
+  /** The maximum bytes of all requests in flight. The server has a limit too. */
   readonly maxCallBytes?: number | undefined;
   /**
    * How long the server may be silent before the client pings it. An idle client waits longer. Default 1,000, at most
@@ -80,17 +81,17 @@ export interface ClientChannel extends Channel {
   /** The leader that the member reported last. `onLeader` is called for each report. */
   readonly leader: LeaderChange | undefined;
   onLeader: ((leader: LeaderChange) => void) | undefined;
-  /** The server may be gone: end the connection if it sends nothing within `keepAliveTimeoutMs` / 3. */
+  /** The server may be down: close the connection if it sends nothing within `keepAliveTimeoutMs` / 3. */
   suspect(): void;
   /**
-   * Call this when the client turns to another member. Calls that the client can repeat there end with
-   * `CONNECTION_LOST`. The channel waits for all other writes, then closes the connection.
+   * Drains the channel. Call this when the client switches to another member. Calls that are safe to retry there fail
+   * with `CONNECTION_LOST`. The channel waits for all other writes, then closes the connection.
    */
   retire(): void;
 }
 
 const RETIRED = "the client turned to another member";
-/** At each beat, the channel checks for silence. There are at least this many beats in `keepAliveTimeMs`. */
+/** At each tick, the channel checks for silence. There are at least this many ticks in `keepAliveTimeMs`. */
 const BEATS = 2;
 const BEAT_MAX_MS = 2_500;
 /**
@@ -101,8 +102,8 @@ const MUTE_TIMES = 5;
 const MUTE_MS = 5_000;
 const MUTE_MAX_MS = 10_000;
 /**
- * If the process stood still for this long (a frozen function, a closed laptop), the other side may have dropped the
- * connection without a word. So the server must then answer a ping within `THAW_MS`.
+ * If the process was paused for this long (a frozen serverless function, a closed laptop), the server may have dropped
+ * the connection silently. So it must then respond to a ping within `THAW_MS`.
  */
 const FROZEN_MS = 2_000;
 const THAW_MS = 300;
@@ -120,8 +121,9 @@ interface QueuedMessage {
 }
 
 /**
- * Call this in the turn in which you got the connection. Rejects with `PROTOCOL_VERSION`, with `UNAUTHENTICATED` if the
- * login is refused, and with `UNAVAILABLE` if the server does not greet in time. Then the connection is closed.
+ * Call this in the event loop iteration in which you got the connection. Rejects with `PROTOCOL_VERSION`, with
+ * `UNAUTHENTICATED` if authentication fails, and with `UNAVAILABLE` if the server's hello does not arrive in time. The
+ * connection is then closed.
  */
 export function connectChannel(connection: Connection, options: ChannelOptions): Promise<ClientChannel> {
   const forget = onceAborted(options.signal, () => connection.close("the client is closed"));
@@ -182,7 +184,7 @@ class SocketChannel implements ClientChannel {
   readonly #maxSendBytes: number;
   readonly #maxReceiveBytes: number;
   readonly #maxCalls: number;
-  /** With the largest answer that the caller takes. */
+  /** Each call carries the maximum response size that its caller accepts. */
   readonly #pending: WaitingCalls<number>;
   readonly #watching = new Map<number, OpenWatch>();
   /** Messages for the next frame. */
@@ -200,12 +202,12 @@ class SocketChannel implements ClientChannel {
   #hasSpoken = false;
   #frames = 0;
   readonly #credentials: Credentials | SecretSource | undefined;
-  /** The login is done. If the member refuses it later, a new connection logs in again. */
+  /** Authentication has succeeded. If the member rejects the token later, a new connection authenticates again. */
   #isLoggedIn = false;
   readonly #timeoutMs: number;
   readonly #suspectMs: number;
   #suspicion: Timer | undefined;
-  /** When this process last ran, by both clocks: one of them may stand still while the machine sleeps. */
+  /** When this process last ran, by both clocks: one of them may stop while the machine sleeps. */
   #ranAt: readonly [now: number, wallNow: number];
   #isThawing = false;
   #forgetSignal: () => void = () => {};
@@ -240,14 +242,14 @@ class SocketChannel implements ClientChannel {
     const pingAfterMs = Math.min(options.keepAliveTimeMs ?? 1_000, MUTE_MAX_MS);
     const beatMs = Math.min(pingAfterMs / BEATS, BEAT_MAX_MS);
     const silentMs = options.keepAliveTimeoutMs ?? 3_000;
-    // A beat may come slightly early. Without this half beat, the ping would then wait for the next beat.
+    // A tick may come slightly early. Without this half tick, the ping would then wait for the next tick.
     this.#muteMs = Math.min(MUTE_TIMES * pingAfterMs, Math.max(pingAfterMs, MUTE_MS)) - beatMs / 2;
     this.#spokeAt = this.#clock.now();
     this.#beatMs = beatMs;
     this.#ranAt = [this.#spokeAt, this.#clock.wallNow()];
     this.#pingBeats = Math.ceil(pingAfterMs / beatMs);
-    // After a late beat, the next beat may come at once. So wait for at least two beats, to give the server time to
-    // answer.
+    // After a late tick, the next one may come immediately. So wait for at least two ticks, to give the server time to
+    // respond.
     this.#lostBeats = this.#pingBeats + Math.max(BEATS, Math.ceil(silentMs / beatMs));
     this.#suspectMs = silentMs / 3;
     this.#beat = this.#clock.every(beatMs, () => this.#onBeat());
@@ -256,7 +258,7 @@ class SocketChannel implements ClientChannel {
     this.#forgetSignal = onceAborted(options.signal, () => this.close());
   }
 
-  /** Does nothing without credentials. Also succeeds if the cluster has authentication switched off. */
+  /** Does nothing without credentials. Also succeeds if the cluster has authentication disabled. */
   async logIn(signal: AbortSignal | undefined): Promise<void> {
     const credentials = this.#credentials;
     const options = { timeoutMs: this.#timeoutMs };
@@ -264,10 +266,10 @@ class SocketChannel implements ClientChannel {
     const waiting = { clock: this.#clock, timeoutMs: this.#timeoutMs, signal };
     if (typeof credentials === "function") {
       this.#useToken(await foreignToken(credentials, waiting));
-      // The member answers this request only if it accepts the token.
+      // This request succeeds only if the member accepts the token.
       await this.call({ kind: "memberList" }, options).catch((error: unknown) => {
         if (!StoreError.is(error, "NOT_SUPPORTED_FOR_LEARNER")) throw error;
-        // A learner answers only questions about itself.
+        // A learner serves only requests about itself.
         return this.call({ kind: "status" }, options);
       });
     } else {
@@ -293,13 +295,13 @@ class SocketChannel implements ClientChannel {
     this.#send(writer);
   }
 
-  /** Returns an error after which the client repeats the call over a new connection, and logs in there. */
+  /** Returns an error after which the client retries the call on a new connection, and authenticates there. */
   #logInAgain(): StoreError {
     this.#clock.defer(() => this.retire());
     return new StoreError("CONNECTION_LOST", { message: "quorate: the login is no longer valid" });
   }
 
-  /** Names the member's limit, which may be lower than that of this channel. */
+  /** Reports the member's limit, which may be lower than that of this channel. */
   #refusalOf({ length }: Uint8Array): StoreError {
     return tooLarge(length, Math.min(this.#maxSendBytes, this.#hello.maxMessageBytes - MESSAGE_ROOM));
   }
@@ -313,7 +315,7 @@ class SocketChannel implements ClientChannel {
       const maxBytes = request.kind === "snapshot" ? Infinity : this.#maxReceiveBytes;
       const call = this.#pending.add(request, options, body.length, maxBytes, resolve, reject);
       this.#ask((writer, now) => {
-        // The call may have ended before its request left, and its caller was told so.
+        // The call may have failed before its request was sent, and its caller was told that it was not sent.
         if (this.#pending.get(call.number) !== call) return;
         writer.call(call.number, options.timeoutMs, options.signal !== undefined, options.operation, body);
         this.#pending.sent(call, now);
@@ -348,11 +350,11 @@ class SocketChannel implements ClientChannel {
     return {
       request: (request) => {
         if (!isOpen()) return;
-        // A copy, because the encoder uses its memory again.
+        // Copy it, because the encoder reuses its buffer.
         const body = encodeWatchRequest(request).slice();
         if (body.length > this.#maxSendBytes) {
-          // The server closes the connection if a frame is too large, and every other call would end too. So refuse the
-          // request here.
+          // The server closes the connection if a frame is too large, which would fail every other call too. So reject
+          // the request here.
           const error = this.#refusalOf(body);
           close();
           this.#clock.defer(() => receiver.ended(error));
@@ -363,7 +365,8 @@ class SocketChannel implements ClientChannel {
       consumed: (bytes) => {
         if (!isOpen()) return;
         watching.read += bytes;
-        // Give back a quarter of the window at a time. That takes few messages, and comes before the window is empty.
+        // Return credit for a quarter of the window at a time. That takes few messages, and happens before the window
+        // is exhausted.
         if (watching.read * 4 < windowBytes) return;
         const credit = watching.read;
         watching.read = 0;
@@ -374,7 +377,7 @@ class SocketChannel implements ClientChannel {
   }
 
   #ask(write: QueuedMessage["write"], bodyBytes = 0): void {
-    // Messages of one turn share a frame.
+    // The messages of one event loop iteration share a frame.
     if (this.#asks.length === 0) this.#clock.defer(() => this.#flush());
     this.#asks.push({ bytes: MESSAGE_OVERHEAD + CALL_HEADER + bodyBytes, write });
   }
@@ -383,7 +386,7 @@ class SocketChannel implements ClientChannel {
     this.#probe(this.#suspectMs, () => this.#lost());
   }
 
-  /** Pings the server, and calls `silent` if nothing comes from it within this time. */
+  /** Pings the server, and calls `silent` if nothing arrives within `ms`. */
   #probe(ms: number, silent: () => void): void {
     if (this.#suspicion !== undefined || this.#ended !== undefined) return;
     this.#ping();
@@ -405,24 +408,23 @@ class SocketChannel implements ClientChannel {
     if (this.#ended !== undefined) return;
     const why = { message: `quorate: ${RETIRED}` };
     this.#endWatches(new StoreError("CONNECTION_LOST", why));
-    // A write that has left, and that the client cannot repeat, may still get its answer here.
+    // A write that was sent, and that is not safe to retry, may still get its response here.
     this.#pending.giveUpAll(
       "CONNECTION_LOST",
       why,
       ({ changesNothing, options, isSent }) => changesNothing || options.operation !== undefined || !isSent,
     );
-    // Resolve `closed` now, so that the client connects again. A request for a lock may keep this connection open for
-    // hours.
+    // Resolve `closed` now, so that the client reconnects. A lock request may keep this connection open for hours.
     this.#end();
     const end = (): void => {
       if (this.#pending.size === 0) this.#finish("CONNECTION_LOST", RETIRED);
     };
-    // The frame with the last answer is still being read, so the channel must stay open in this turn.
+    // The frame with the last response is still being read, so the channel must stay open in this iteration.
     this.#pending.onEmpty = () => this.#clock.defer(end);
     end();
   }
 
-  /** Calls under way end with `CANCELLED`. If a write was already sent, its outcome is unknown. */
+  /** Calls in flight fail with `CANCELLED`. If a write was already sent, its outcome is unknown. */
   close(): void {
     this.#finish("CANCELLED", "the client is closed");
   }
@@ -433,7 +435,7 @@ class SocketChannel implements ClientChannel {
     const [ranAt, ranWallAt] = this.#ranAt;
     const now = this.#clock.now();
     this.#ranAt = [now, wallNow];
-    // After a thaw, requests wait until the server has answered a ping.
+    // After a pause of this process, requests wait until the server has responded to a ping.
     if (Math.max(now - ranAt, wallNow - ranWallAt) >= this.#beatMs + FROZEN_MS) {
       this.#isThawing = true;
       this.#probe(THAW_MS, () => this.retire());
@@ -486,7 +488,7 @@ class SocketChannel implements ClientChannel {
       return;
     }
     const pending = this.#pending.get(call);
-    // The call has already ended here.
+    // The call has already failed on this side.
     if (pending === undefined) return;
     const bytes = message.length - ANSWER_HEADER;
     let error: StoreError;
@@ -497,7 +499,7 @@ class SocketChannel implements ClientChannel {
       pending.resolve(response);
       return;
     } else {
-      // The server answered without an error, so a write was applied.
+      // The server responded without an error, so a write was applied.
       error = new StoreError("RESPONSE_TOO_LARGE", {
         outcome: outcomeWithoutAnswer(pending.changesNothing, "answered"),
         details: { bytes, maxReceiveBytes: pending.more },
@@ -532,19 +534,19 @@ class SocketChannel implements ClientChannel {
   }
 
   /**
-   * Counts beats instead of time. After a pause of this process, time has passed, but the server's frames are still
+   * Counts ticks instead of time. After a pause of this process, time has passed, but the server's frames are still
    * unread.
    *
-   * An idle client pings only now and then, to show that it lives. Otherwise thousands of idle clients would keep the
-   * server busy.
+   * An idle client pings only occasionally, to show that it is alive. Otherwise thousands of idle clients would keep
+   * the server busy.
    */
   #onBeat(): void {
-    // An idle client notices a thaw too.
+    // An idle client must detect a pause of its process too.
     this.#flush();
     const mustSpeak = this.#clock.now() - this.#spokeAt >= this.#muteMs;
     if (this.#silentBeats === this.#pingBeats - 1 && !mustSpeak && !this.#hasSpoken && this.#isIdle) return;
     this.#silentBeats = Math.max(this.#silentBeats + 1, mustSpeak ? this.#pingBeats : 0);
-    // `hasNewBytes` says whether bytes have come since it was last read. So read it only from the first ping on.
+    // `hasNewBytes` says whether bytes have arrived since it was last read. So read it only from the first ping on.
     const isComing = this.#silentBeats >= this.#pingBeats && this.#arriving.hasNewBytes;
     if (this.#silentBeats > this.#pingBeats && isComing) this.#silentBeats = this.#pingBeats;
     if (this.#silentBeats >= this.#lostBeats) this.#lost();

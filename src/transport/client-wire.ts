@@ -1,30 +1,31 @@
 /**
- * The frames between clients and servers. A frame has many messages (frame.ts). The first byte of a message is its type
- * (`FROM_CLIENT`, `FROM_SERVER`). Then follow these fields, each with its length in bytes:
+ * The wire protocol between clients and servers. A frame has many messages (frame.ts). The first byte of a message is
+ * its type (`FROM_CLIENT`, `FROM_SERVER`). These fields follow, each with its length in bytes:
  *
  *    client                                      server
  *    hello   version                        ->
- *                                           <-   hello   version, ids, limits
+ *                                           <-   hello     version, ids, limits
  *    call    call: 4 | timeout in ms: 4 | flags: 1 | [operation: 24] | request ->
- *                                           <-   answer  call: 4 | response
- *                                           <-   error   call: 4 | error
+ *                                           <-   response  call: 4 | response
+ *                                           <-   error     call: 4 | error
  *    cancel  call: 4                        ->
  *    ping                                   ->
  *                                           <-   pong
  *    watch   stream: 4 | flags: 1 | window: 4 ->
- *    ask     stream: 4 | watch request      ->
+ *    watchRequest  stream: 4 | request      ->
  *    credit  stream: 4 | bytes: 4           ->
  *    login   token                          ->
- *                                           <-   events  stream: 4 | watch message
- *                                           <-   leader  term: 8 | member: 8
+ *                                           <-   events    stream: 4 | watch message
+ *                                           <-   leader    term: 8 | member: 8
  *
- * - call: the client chooses a number that is unique among its calls under way. A write that must be applied once has
- *   an operation id: client id, sequence, lowest unacknowledged sequence.
- * - watch: streams are numbered like calls. The client ends one with "cancel", the server with "error".
- * - credit: the server may send as many bytes of events as the window has. The client gives back what it has read.
+ * - call: the client chooses a number that is unique among its calls in flight. A write that must be applied
+ *   exactly once has an operation id: client id, sequence, lowest unacknowledged sequence.
+ * - watch: streams are numbered like calls. The client closes one with "cancel", the server with "error".
+ * - credit: flow control. The server may send as many bytes of events as the window allows. The client returns
+ *   credit for what it has read.
  * - login: from now on, every request runs as the token's user.
- * - leader: sent after the hello and after each change, so that the client can connect to the leader. The member is 0
- *   if no leader is known.
+ * - leader: sent after the hello and after each change, so that the client can connect to the leader. The
+ *   member is 0 if no leader is known.
  */
 import { ByteReader } from "../base/binary.ts";
 import { EMPTY, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
@@ -36,27 +37,27 @@ import { MESSAGE_OVERHEAD } from "./frame.ts";
 export const FROM_CLIENT = { hello: 1, call: 2, cancel: 3, ping: 4, watch: 5, ask: 6, credit: 7, login: 8 } as const;
 export const FROM_SERVER = { hello: 1, answer: 2, error: 3, pong: 4, events: 5, leader: 6 } as const;
 
-/** How many bytes come before the request of a call, without its operation. */
+/** The header size of a call in bytes, without its operation id. */
 export const CALL_HEADER = 10;
-/** How many bytes come before the body of an answer. */
+/** The header size of a response in bytes. */
 export const ANSWER_HEADER = 5;
 export const CANCELLABLE = 1;
 export const HAS_OPERATION = 2;
 export const OPERATION_BYTES = 24;
 /** The flag of a "watch" message. */
 export const REQUIRE_LEADER = 1;
-/** The largest window that a "watch" message may name. */
+/** The largest window that a "watch" message may request. */
 export const WINDOW_BYTES_MAX: number = 64 << 20;
 const LEADER_BYTES = 17;
-/** The longest login message. It is large because the tokens of some issuers list all groups of a user. */
+/** The maximum size of a login message. It is large because the tokens of some issuers list all groups of a user. */
 export const LOGIN_BYTES_MAX = 16_384;
 
-/** A frame ends at about this size: long enough to be cheap, short enough for the other side to start early. */
+/** The target size of a frame: large enough to be cheap, small enough for the other side to start early. */
 export const FRAME_BYTES: number = 256 << 10;
 
 const MS_MAX = 0xffff_ffff;
 
-/** Short frames share memory: a buffer of its own costs a single caller more than all else in the frame. */
+/** Small frames share a slab: for a single caller, allocating a buffer would cost more than the rest of the frame. */
 const frames = new Slab();
 
 /** Writes messages into one frame. Each message is copied only once, unless the frame has to grow. */

@@ -1,10 +1,10 @@
-/** Gets passwords and tokens for logins from the functions that the program has given to `connect`. */
+/** Client credentials: gets passwords and tokens from the functions that the application has passed to `connect`. */
 import { onceAborted } from "../base/abort.ts";
 import { messageOf, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Credentials, SecretSource } from "../protocol/identity.ts";
 
-/** An etcd gets the token as gRPC metadata, which allow only printable ASCII. */
+/** etcd gets the token as gRPC metadata, which allows only printable ASCII. */
 const TOKEN = /^[ -~]*$/;
 
 export interface SecretWait {
@@ -26,13 +26,13 @@ export async function currentLogin(
   waiting: SecretWait,
 ): Promise<{ readonly name: string; readonly password: string }> {
   if (typeof password === "string") return { name, password };
-  // The same for a password. Blanks may belong to it.
+  // The same for a password, but spaces may be part of it.
   return { name, password: (await secretOf(password, "password", waiting)).replace(/\r?\n$/, "") };
 }
 
 /**
- * If the function fails or takes too long, this rejects with `UNAVAILABLE`, so that the client tries again: the service
- * that has the secrets may be down.
+ * If the function fails or times out, this rejects with `UNAVAILABLE`, so that the client retries: the secret store may
+ * be down.
  */
 function secretOf(
   source: SecretSource,
@@ -55,7 +55,7 @@ function secretOf(
         (given: unknown) => (typeof given === "string" ? resolve(given) : reject(noSecret(what, "returned no text"))),
         (error: unknown) => fail(`failed: ${messageOf(error)}`, error),
       )
-      // The program may throw an object that cannot be turned into text, and then `messageOf` throws too.
+      // The application may throw an object that cannot be converted to text, and then `messageOf` throws too.
       .catch(reject)
       .finally(() => {
         timer.cancel();

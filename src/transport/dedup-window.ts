@@ -1,6 +1,6 @@
 /**
- * Recognises repeated frames by their numbers. If a proposal arrived twice, it would be applied twice. Missing numbers
- * are allowed, because Raft copes with lost frames.
+ * The deduplication window: detects duplicate frames by their sequence numbers. If a proposal arrived twice, it would
+ * be applied twice. Gaps are allowed, because Raft tolerates lost frames.
  */
 
 /** When more frames are skipped, missing ones that are more than this many numbers back count as lost. */
@@ -11,7 +11,7 @@ export class Arrivals {
   /** Numbers below `#newest` whose frames have not arrived yet. */
   readonly #missing = new Set<number>();
 
-  /** Returns false if the frame has arrived before, or counts as lost. Numbers begin at 1. */
+  /** Returns false if the frame is a duplicate, or counts as lost. Numbers start at 1. */
   isFirst(number: number): boolean {
     if (number <= this.#newest) return this.#missing.delete(number);
     if (number > this.#newest + 1) this.#skipTo(number);

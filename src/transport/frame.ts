@@ -1,5 +1,5 @@
 /**
- * Puts many messages into one frame, because each frame costs time, whatever its size.
+ * Framing: batches many messages into one frame, because each frame has a fixed cost.
  *
  *   frame   := message*
  *   message := length (4 bytes, big endian) bytes
@@ -8,7 +8,7 @@
 import { ByteWriter, type PendingBytes } from "../base/binary.ts";
 import { EMPTY, get32, isBytes } from "../base/bytes.ts";
 
-/** Before each message, a frame has the message's length in this many bytes. */
+/** The size of the length prefix of each message. */
 export const MESSAGE_OVERHEAD = 4;
 
 /** If the frame fits into `room`, it is written there. */
@@ -27,7 +27,7 @@ export function encodeFrame(messages: readonly (Uint8Array | PendingBytes)[], ro
 }
 
 /**
- * Calls `onMessage` for each message, with a view of the frame. If the frame is cut short, it first passes on the
+ * Calls `onMessage` for each message, with a view of the frame. If the frame is truncated, it first delivers the
  * complete messages, and then throws `RangeError`.
  */
 export function decodeFrame(frame: Uint8Array, onMessage: (message: Uint8Array) => void): void {

@@ -1,6 +1,7 @@
 /**
- * The handshake of two members (section 6 of docs/internals/spec/design.md, raft-notes G3). The dialling side proves first
- * that it knows the secret. So a stranger who dials gets nothing from which to guess the secret:
+ * The peer handshake: mutual authentication of two members by challenge and response (section 6 of
+ * docs/internals/spec/design.md, raft-notes G3). The dialling side proves first that it knows the secret. So an
+ * untrusted client that dials gets nothing from which to guess the secret:
  *
  *   dialling                                              accepting
  *   open      version, ids, incarnation, nonce       ->
@@ -10,11 +11,11 @@
  *   hello                                            ->
  *   ready                                            ->   <-   ready
  *
- * Each proof covers both nonces, both ids and the side that gives it, so nobody can replay it. "ready" means that this
+ * Each proof covers both nonces, both ids and the side that gives it, so it cannot be replayed. "ready" means that this
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
- * A stream (`openStream`) and a question (`ask`) have no hellos. A member without data asks a question to learn its own
- * id, so the ids in its frames are ignored.
+ * A stream (`openStream`) and a one-off query (`ask`, the purpose "question") have no hellos. A member without data
+ * sends a query to learn its own id, so the ids in its frames are ignored.
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
@@ -23,12 +24,12 @@
  *   welcome   := 32 bytes, hello
  *   hello     := bytes       ready := nothing
  *
- * To refuse, a side closes the connection with the reason "CODE: text". A member stops when it is told that it was
- * removed. A stranger must not be able to stop it. So this refusal counts only after the welcome, which proves who
- * sends it.
+ * To reject the other side, a member closes the connection with the reason "CODE: text". A member stops when it learns
+ * that it was removed. An untrusted client must not be able to stop it. So this rejection counts only after the
+ * welcome, which authenticates the sender.
  *
- * A member that is dialled for another cluster usually refuses the first frame. With `otherCluster`, it first repeats
- * the ids from that frame in its challenge, because only then does the dialling side send its proof. It refuses after
+ * A member that is dialled for another cluster usually rejects the first frame. With `otherCluster`, it first echoes
+ * the ids from that frame in its challenge, because only then does the dialling side send its proof. It rejects after
  * the proof, and gives no proof itself.
  */
 import { concatBytes, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
@@ -41,7 +42,7 @@ import type { Connection } from "./network.ts";
 export const HANDSHAKE_VERSION = 1;
 /** The largest frame of a handshake. */
 export const HANDSHAKE_BYTES_MAX: number = 64 << 10;
-/** The largest frame before the other side has proved itself. The frame with its proof also has its hello. */
+/** The maximum frame size before the other side is authenticated. The frame with its proof also has its hello. */
 const UNPROVEN_BYTES_MAX = 256;
 
 const MAGIC = encodeUtf8("QRTP");
@@ -67,27 +68,27 @@ export interface HandshakeOptions {
   readonly random: Random;
   readonly hmac: (key: Uint8Array, data: Uint8Array) => Uint8Array;
   readonly secret: string | undefined;
-  /** The longest frame after the handshake. */
+  /** The maximum frame size after the handshake. */
   readonly maxFrameBytes: number;
-  /** The longest time for the whole handshake, including `onHello`. */
+  /** The timeout for the whole handshake, including `onHello`. */
   readonly timeoutMs: number;
   readonly hello: () => Uint8Array;
-  /** This side is ready once the promise is fulfilled. A rejection refuses the connection. */
+  /** This side is ready once the promise is fulfilled. If the promise rejects, the connection is rejected. */
   readonly onHello: (peer: MemberId, bytes: Uint8Array) => Promise<void>;
-  /** Called when the other side has proved itself. Return an error to refuse it. */
+  /** Called when the other side is authenticated. Return an error to reject it. */
   readonly admit: (peer: Peer) => StoreError | undefined;
   readonly otherCluster?: OtherCluster | undefined;
 }
 
 /** For a member that must know whether members of another cluster dial it. */
 export interface OtherCluster {
-  /** Whether to ask such a member for its proof. */
+  /** Whether to request a proof from such a member. */
   readonly isWanted: () => boolean;
-  /** Such a member has proved that it knows the secret, and was refused. */
+  /** Such a member has proved that it knows the secret, and was rejected. */
   readonly onProven: (peer: Peer) => void;
 }
 
-/** The other member, after it has proved itself. */
+/** The other member, once it is authenticated. */
 export interface Peer {
   readonly id: MemberId;
   readonly incarnation: number;
@@ -98,13 +99,13 @@ export interface Peer {
 export interface HandshakeEvents {
   /** Set the connection's handlers before this returns. */
   onDone(peer: Peer): void;
-  /** The connection is closed. If one side refused it, the error has the code of this refusal. */
+  /** The connection is closed. If one side rejected it, the error has the code of that rejection. */
   onFailed(error: StoreError, by: "this side" | "the other side"): void;
 }
 
 type HandshakeState = "open" | "challenge" | "proof" | "welcome" | "hello" | "ready" | "ended";
 
-/** Until the handshake ends, it uses the connection's handlers itself. */
+/** Owns the connection's handlers until the handshake is over. */
 export class Handshake {
   readonly connection: Connection;
   readonly #o: HandshakeOptions;
@@ -147,7 +148,7 @@ export class Handshake {
     if (dials !== undefined) this.#sendOpen(dials.target);
   }
 
-  /** The other side has not proved itself yet. */
+  /** The other side is not authenticated yet. */
   get halfOpen(): boolean {
     return !this.#proven;
   }
@@ -193,7 +194,7 @@ export class Handshake {
       });
     }
     const kind = frame[6]!;
-    // The simulator's network may repeat a frame.
+    // The simulator's network may duplicate a frame.
     if (kind > 0 && kind <= this.#lastKind) return;
     const step = this.#awaits;
     if (step === "ended" || kind !== KIND[step]) throw new RangeError(`unexpected frame of kind ${kind}`);
@@ -331,8 +332,8 @@ export class Handshake {
 
   #otherCluster(theirs: ClusterId): StoreError {
     const ours = this.#o.self.clusterId;
-    // Usually only one of the two was restored, or each from another backup. The text must fit into the 123 bytes with
-    // which a WebSocket can close.
+    // Usually only one of the two was restored, or each from a different backup. The text must fit into the 123 bytes
+    // of a WebSocket close reason.
     const cluster = `${formatId(ours)}, not ${formatId(theirs)}`;
     return new StoreError("CLUSTER_MISMATCH", {
       message: `member ${formatId(this.#o.self.id)} is of cluster ${cluster} (docs/operations/backup-and-restore.md#restore)`,
@@ -353,7 +354,7 @@ export class Handshake {
 
   #verify(side: "dialling" | "accepting", proof: Uint8Array): void {
     const expected = this.#prove(side);
-    // Compare all bytes every time. Otherwise the duration would tell a stranger where the first difference is.
+    // Compare in constant time. Otherwise the timing would reveal the first difference to an attacker.
     let difference = expected.length ^ proof.length;
     for (let i = 0; i < expected.length; i++) difference |= expected[i]! ^ (proof[i] ?? 0);
     if (difference !== 0) throw new StoreError("UNAUTHENTICATED", { message: "wrong cluster secret" });
@@ -408,7 +409,7 @@ export class Handshake {
 
 const NOTHING = new Uint8Array(0);
 
-/** Frames with messages cannot look like this. They begin with a length, and "QRTP" would be a length of 1.3 GB. */
+/** Frames with messages cannot look like this. They start with a length, and "QRTP" would be a length of 1.3 GB. */
 export function isHandshakeFrame(frame: Uint8Array): boolean {
   return frame.length >= HEAD && MAGIC.every((byte, i) => frame[i] === byte);
 }

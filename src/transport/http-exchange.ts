@@ -1,6 +1,6 @@
 /**
- * One HTTP request and its answer, over any version of HTTP. Both directions have flow control, so a slow reader costs
- * little memory.
+ * An HTTP exchange: one request and its response, over any version of HTTP. Both directions have flow control, so a
+ * slow reader costs little memory.
  */
 import type { MemoryAccount } from "./memory-budget.ts";
 
@@ -20,42 +20,45 @@ export interface HttpRequest {
   readonly headers: Headers;
   /** The caller's address, for logs. */
   readonly remote: string;
-  /** The common name in the caller's certificate, if a trusted authority has signed it. */
+  /** The common name in the caller's certificate, if a trusted certificate authority (CA) has signed it. */
   readonly certificateName?: string | undefined;
 }
 
 /**
- * Set the callbacks in the turn in which you get the exchange. After `end`, `abort` or `onAbort`, no callback is called
- * any more.
+ * Set the callbacks in the event loop iteration in which you get the exchange. After `end`, `abort` or `onAbort`, no
+ * callback is called any more.
  */
 export interface HttpExchange {
   readonly request: HttpRequest;
-  /** The memory of the connection. The exchange charges its own buffers, and the handler charges what it keeps. */
+  /**
+   * The memory account of the connection. The exchange charges its own buffers, and the handler charges what it keeps.
+   */
   readonly account: MemoryAccount;
   /** `bytes` are valid only during this callback. Call `consumed` for them, so that the caller may send more. */
   onData: (bytes: Uint8Array) => void;
-  /** The request has arrived completely. The answer may still be under way. */
+  /** The request has arrived completely. The response may still be in progress. */
   onEnd: () => void;
-  /** The caller cancelled, or the connection was lost before the answer was complete. */
+  /** The caller cancelled, or the connection was lost before the response was complete. */
   onAbort: () => void;
   /** `writable` was false, and is true again. */
   onWritable: () => void;
   consumed(bytes: number): void;
   /**
-   * False if the caller reads too slowly. `write` still takes everything, but a stream should wait for `onWritable`.
+   * Backpressure: false if the caller reads too slowly. `write` still accepts everything, but a stream should wait for
+   * `onWritable`.
    */
   readonly writable: boolean;
   /** Bytes written and not yet sent. */
   readonly bufferedBytes: number;
-  /** If the next `write` has more bytes than this, the connection ends, with all its other exchanges. */
+  /** If the next `write` has more bytes than this, the connection is closed, with all its other exchanges. */
   readonly roomBytes: number;
   /** Call this once, before the first `write`. */
   respond(status: number, headers: Headers): void;
   /** The bytes must not change afterwards. */
   write(bytes: Uint8Array): void;
-  /** Ends the answer. Only HTTP/2 sends the trailers. If the request is still arriving, its rest is dropped. */
+  /** Ends the response. Only HTTP/2 sends the trailers. If the request is still arriving, its rest is dropped. */
   end(trailers?: Headers): void;
-  /** The caller sees that the answer was cut off. */
+  /** The caller sees that the response was aborted. */
   abort(): void;
 }
 
@@ -68,7 +71,7 @@ export interface HttpAnswer {
 const encoder = new TextEncoder();
 
 /**
- * Sends a short answer. Over HTTP/1.1 the connection then closes, because callers such as monitoring ask only about
+ * Sends a short response. Over HTTP/1.1 the connection then closes, because callers such as monitoring poll only about
  * once a minute.
  */
 export function sendAnswer(exchange: HttpExchange, answer: HttpAnswer, headers: Headers = {}): void {
@@ -85,7 +88,7 @@ export function sendAnswer(exchange: HttpExchange, answer: HttpAnswer, headers: 
 }
 
 /**
- * Answers GET and HEAD with the result of `read`, and refuses other methods. If `read` rejects, the answer is 500
+ * Responds to GET and HEAD with the result of `read`, and rejects other methods. If `read` rejects, the response is 500
  * without details.
  */
 export function serveReads(exchange: HttpExchange, read: (path: string) => Promise<HttpAnswer>): void {
@@ -94,7 +97,7 @@ export function serveReads(exchange: HttpExchange, read: (path: string) => Promi
     sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
     return;
   }
-  // Drop the body. Otherwise it would collect in memory, uncharged, until the response is ready.
+  // Drop the body. Otherwise it would accumulate in memory, uncharged, until the response is ready.
   exchange.onData = ({ length }) => exchange.consumed(length);
   read(path).then(
     (answer) => sendAnswer(exchange, answer),

@@ -12,15 +12,15 @@
 export const CLIENT_MEMORY_BYTES: number = 1 << 30;
 
 const UNAUTHENTICATED_SHARE = 0.0625;
-/** New requests may fill this part of a limit. The rest is for data that cannot be rejected, such as watch events. */
+/** New requests may fill this share of a limit. The rest is for data that cannot be rejected, such as watch events. */
 const ADMITTED_SHARE = 3 / 4;
-/** A connection below this part of a limit may send requests even if other connections have filled the budget. */
+/** A connection below this share of a limit may send requests even if other connections have exhausted the budget. */
 const SMALL_SHARE = 1 / 64;
 /** Below `1 - ADMITTED_SHARE`, so that the abandoned requests of one address do not lock out small connections. */
 const ADDRESS_SHARE = 0.125;
 const READ_SHARE = 0.5;
 const CHUNK_OVERHEAD = 256;
-/** Short chunks are cut from shared buffers of this size. */
+/** Small chunks are allocated from shared buffers of this size. */
 const SLAB_BYTES = 8 << 10;
 
 /** The accounts that share a limit. */
@@ -60,7 +60,7 @@ interface Origin {
 
 interface Pools {
   readonly all: Pool;
-  /** Connections that never had a valid login. Their limit applies only while authentication is enabled. */
+  /** Connections that have never authenticated. Their limit applies only while authentication is enabled. */
   readonly unauthenticated: Pool;
   readonly origins: Map<string, Origin>;
   readonly isAuthEnabled: () => boolean;
@@ -93,7 +93,7 @@ export class MemoryBudget {
     return new MemoryAccount(this.#pools, onEvicted, address);
   }
 
-  /** Charges the partial result of a read that takes several turns. A negative number releases it. */
+  /** Charges the partial result of a read that takes several event loop iterations. A negative number releases it. */
   holdRead(bytes: number): void {
     this.#pools.readBytes += bytes;
   }
@@ -129,20 +129,17 @@ export class MemoryAccount {
     return this.#bufferedBytes + this.#heldBytes;
   }
 
-  /** Authentication is enabled, and no valid login has come over this connection. */
+  /** Authentication is enabled, and this connection has not authenticated yet. */
   get isUnauthenticated(): boolean {
     return !this.#hasLogin && this.#pools.isAuthEnabled();
   }
 
-  /**
-   * The memory of a chunk that waits to be sent, besides its own bytes. A hostile caller can arrange that each chunk
-   * keeps a slab of its own in memory.
-   */
+  /** The memory overhead of a chunk that is queued for sending. An attacker can make each chunk retain a whole slab. */
   get chunkOverhead(): number {
     return this.isUnauthenticated ? SLAB_BYTES : CHUNK_OVERHEAD;
   }
 
-  /** A valid login has come over this connection. */
+  /** Marks this connection as authenticated. */
   authenticate(): void {
     if (this.#hasLogin || this.#isClosed) return;
     this.#hasLogin = true;
@@ -160,7 +157,7 @@ export class MemoryAccount {
     if (--origin.accounts === 0) this.#pools.origins.delete(origin.address);
   }
 
-  /** Whether to accept a request, or the response to a read, that takes so many bytes. */
+  /** Whether to accept a request, or the response to a read, of this size. */
   hasRoom(bytes: number): boolean {
     const { all, unauthenticated, readBytes } = this.#pools;
     if (this.#isClosed || !all.admits(this.bytes, bytes, readBytes)) return false;
@@ -235,7 +232,7 @@ export class BufferGauge {
     if (change !== 0) this.#account.buffer(change);
   }
 
-  /** For the buffer of a socket: call this after a write, with the bytes that waited before it and that wait now. */
+  /** For the buffer of a socket: call this after a write, with the buffered bytes before and after it. */
   wrote(before: number, after: number, overhead: number = this.#account.chunkOverhead): void {
     this.#overhead = before === 0 ? 0 : this.#overhead + overhead;
     this.set(after + this.#overhead);

@@ -5,13 +5,16 @@ import type { Request, TxnRequest } from "../protocol/requests.ts";
 /** The memory of a request in flight, besides its own bytes. */
 export const REQUEST_OVERHEAD = 1_024;
 /**
- * A lease keep-alive up to this size passes even if the budget is full, unless its connection is unauthenticated.
- * Otherwise other clients could make a lease expire. It is still charged.
+ * A lease keep-alive up to this size is admitted even if the budget is exhausted, unless its connection is
+ * unauthenticated. Otherwise other clients could make a lease expire. It is still charged.
  */
 export const KEEP_ALIVE_BYTES = 64;
 /** The memory of a decoded operation or key-value, besides its own bytes. */
 const OBJECT_OVERHEAD = 256;
-/** Only so many key-values count with their overhead, so that the largest range still fits into the default budget. */
+/**
+ * At most this many key-values are charged their overhead, so that the largest range still fits into the default
+ * budget.
+ */
 const OBJECTS_MAX = 1 << 20;
 
 /** `bytes` is the size of the encoded request. A member keeps it twice: decoded, and in the log entry. */

@@ -1,8 +1,9 @@
 /**
- * A network within one process, with random latencies and faults. The same seed repeats the same run.
+ * The simulated network: in memory, with random latencies and fault injection. It is deterministic: the same seed gives
+ * the same run.
  *
- * Connections behave like TCP: they deliver all frames in order, or end. During a cut, frames wait. Only `loss`,
- * `duplicate` and `reorder` break that promise. Raft tolerates all three.
+ * Connections behave like TCP: they deliver all frames in order, or close. During a network partition, frames wait.
+ * Only `loss`, `duplicate` and `reorder` break that guarantee. Raft tolerates all three.
  */
 import { messageOf, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -13,13 +14,13 @@ import { BACKLOG_BYTES_MAX, type Connection, type Listener, type ListenOptions, 
 export interface MemoryNetworkOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** The shortest and the longest latency in one direction. Default 0.2 to 2 ms. */
+  /** The minimum and maximum one-way latency. Default 0.2 to 2 ms. */
   readonly latencyMs?: readonly [number, number];
-  /** The most bytes that may wait in one connection. Default `BACKLOG_BYTES_MAX`. */
+  /** The maximum bytes that may be queued in one connection. Default `BACKLOG_BYTES_MAX`. */
   readonly backlogBytes?: number;
 }
 
-/** A reordered or repeated frame is up to this much late, so that several newer heartbeats come before it. */
+/** A reordered or duplicated frame is delayed by up to this much, so that several newer heartbeats overtake it. */
 const STRAY_MS = 300;
 const FIRST_PORT = 40_000;
 
@@ -52,7 +53,7 @@ export class MemoryNetwork {
   /** By "host:port". */
   readonly #listening = new Map<string, Listening>();
   readonly #ends = new Set<ConnectionEnd>();
-  /** Directions in which frames wait for a cut to heal. */
+  /** Directions in which frames wait for a partition to heal. */
   readonly #held = new Set<Direction>();
   readonly #crashes = new Map<string, number>();
   readonly #inside: Inside;
@@ -81,7 +82,7 @@ export class MemoryNetwork {
     };
   }
 
-  /** Cuts one direction. Its frames wait for `heal`. */
+  /** Partitions one direction. Its frames wait for `heal`. */
   cut(from: string, to: string): void {
     this.#link(from, to).cut = true;
   }
@@ -95,17 +96,17 @@ export class MemoryNetwork {
     }
   }
 
-  /** The chance that a frame is lost, from 0 to 1. */
+  /** The probability that a frame is lost, from 0 to 1. */
   loss(from: string, to: string, chance: number): void {
     this.#link(from, to).loss = chance;
   }
 
-  /** The chance that a frame arrives a second time, late. */
+  /** The probability that a frame arrives a second time, late. */
   duplicate(from: string, to: string, chance: number): void {
     this.#link(from, to).duplicate = chance;
   }
 
-  /** The chance that a frame arrives late, after newer ones. */
+  /** The probability that a frame arrives late, after newer ones. */
   reorder(from: string, to: string, chance: number): void {
     this.#link(from, to).reorder = chance;
   }
@@ -230,7 +231,7 @@ class Direction {
   readonly #target: ConnectionEnd;
   readonly #queue: InTransit[] = [];
   #lastAt = 0;
-  /** How many timers ran out during a cut. `resume` starts the same number again. */
+  /** How many timers fired during a partition. `resume` starts the same number again. */
   #owed = 0;
   waitingBytes = 0;
 
@@ -295,7 +296,7 @@ class ConnectionEnd implements Connection {
   readonly #maxFrameBytes: number;
   readonly #onEnd: () => void;
   #out: Direction | undefined;
-  /** The dialling side is open once the answer has arrived. */
+  /** The dialling side is open once the response has arrived. */
   #state: "opening" | "open" | "ended" = "opening";
   onOpen: () => void = () => {};
   onFrame: (frame: Uint8Array) => void = () => {};
@@ -377,7 +378,7 @@ class ConnectionEnd implements Connection {
     this.#onEnd();
   }
 
-  /** If a handler throws, only its own connection ends. */
+  /** If a handler throws, only its own connection is closed. */
   #guarded(call: () => void): void {
     try {
       call();

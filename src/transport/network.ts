@@ -1,47 +1,51 @@
 /**
- * Moves frames between processes: over WebSockets (transport/node, transport/web), or in memory for the simulator. A
- * connection delivers frames in order or ends.
+ * The network interface: moves frames between processes, over WebSockets (transport/node, transport/web), or in memory
+ * for the simulator. A connection delivers frames in order, or closes.
  */
 
 import type { HttpExchange } from "./http-exchange.ts";
 import type { MemoryAccount, MemoryBudget } from "./memory-budget.ts";
 
 /**
- * If more bytes than this wait in a connection, the next `send` ends it. Senders have much lower limits of their own.
+ * If more bytes than this are queued in a connection, the next `send` closes it. Senders have much lower limits of
+ * their own.
  */
 export const BACKLOG_BYTES_MAX: number = 256 << 20;
 
 export interface Connection {
-  /** The path that the other side asked for. Absent if this side has dialled, and in the simulator. */
+  /** The path that the other side requested. Absent if this side has dialled, and in the simulator. */
   readonly path?: string | undefined;
   /** The other side's address, for logs. */
   readonly remote: string;
-  /** The common name in the caller's certificate, if a trusted authority has signed it. */
+  /** The common name in the caller's certificate, if a trusted certificate authority (CA) has signed it. */
   readonly certificateName?: string | undefined;
-  /** The memory of an accepted connection, which charges its own buffers. Absent in the simulator. */
+  /** The memory account of an accepted connection, which charges its own buffers. Absent in the simulator. */
   readonly account?: MemoryAccount | undefined;
   /** Bytes that the operating system has not taken yet. */
   readonly bufferedBytes: number;
   /** How many bytes have arrived so far, including those of unfinished frames. Absent if frames always arrive whole. */
   readonly receivedBytes?: number;
-  /** The bytes must not change until `bufferedBytes` is 0. Does nothing once the connection has ended. */
+  /** The bytes must not change until `bufferedBytes` is 0. Does nothing once the connection is closed. */
   send(frame: Uint8Array): void;
-  /** The other side's `onClose` gets the reason, cut to 120 bytes. */
+  /** The other side's `onClose` gets the reason, truncated to 120 bytes. */
   close(reason: string): void;
-  /** The other side has proved who it is: the listener's `untrustedBytes` and `maxStrangers` no longer apply. */
+  /**
+   * Marks the other side as trusted, after its handshake: the listener's `untrustedBytes` and `maxStrangers` no longer
+   * apply.
+   */
   trust?(): void;
   /**
-   * Set both handlers in the turn in which you get the connection, or frames are lost. You may keep a view of a frame,
-   * but it keeps the whole buffer in memory.
+   * Set both handlers in the event loop iteration in which you get the connection, or frames are lost. You may keep a
+   * view of a frame, but it retains the whole buffer.
    */
   onFrame: (frame: Uint8Array) => void;
-  /** Called once, whichever side ended the connection. */
+  /** Called once, whichever side closed the connection. */
   onClose: (reason: string) => void;
 }
 
 /**
- * Tells whether bytes are still arriving. A frame of many megabytes takes a while. The other side can send nothing else
- * meanwhile, but must not count as silent.
+ * Detects whether bytes are still arriving. A frame of many megabytes takes a while. The other side can send nothing
+ * else in the meantime, but must not count as silent.
  */
 export class Arriving {
   readonly #connection: Connection;
@@ -64,7 +68,7 @@ export class Arriving {
 /** What a browser says about itself when it loads a page or opens a socket. */
 export interface BrowserRequest {
   readonly path: string;
-  /** The `Origin` header. Browsers send it when a page opens a WebSocket, but not when a person opens a page. */
+  /** The `Origin` header. Browsers send it when a page opens a WebSocket, but not when a user navigates to a page. */
   readonly origin?: string | undefined;
   readonly host?: string | undefined;
   /** The request came over TLS. */
@@ -78,56 +82,59 @@ export interface ListenOptions {
   readonly isForPeers?: boolean;
   readonly maxFrameBytes: number;
   /**
-   * Ends a connection that has sent about this many bytes before `Connection.trust()`, so that strangers get no large
-   * buffers. Default: no limit.
+   * Closes a connection that has sent about this many bytes before `Connection.trust()`, so that untrusted clients get
+   * no large buffers. Default: no limit.
    */
   readonly untrustedBytes?: number;
   /**
-   * Keeps this many file descriptors free for the process. If only these are left, new connections are refused with
+   * Reserves this many file descriptors for the process. If only these are left, new connections are rejected with
    * `TOO_MANY_CONNECTIONS`. Default 0.
    */
   readonly sparesDescriptors?: number;
   /**
-   * The most sockets for which `Connection.trust()` was not called and no request is under way. If there are more, one
-   * is closed: see `AddressQueue`. Default: no limit.
+   * The maximum number of sockets that have no request in flight and for which `Connection.trust()` was not called. If
+   * there are more, one is closed: see `AddressQueue`. Default: no limit.
    */
   readonly maxStrangers?: number;
-  /** The memory for all connections. It also says which of them are unauthenticated. Default: no limit. */
+  /** The memory budget for all connections. It also knows which of them are unauthenticated. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
-  /** The most sockets. Further ones get `TOO_MANY_CONNECTIONS`. Default 10,000. */
+  /** The maximum number of sockets. Further ones get `TOO_MANY_CONNECTIONS`. Default 10,000. */
   readonly maxSockets?: number | undefined;
-  /** The most unauthenticated connections. If there are more, one is closed: see `AddressQueue`. Default 1,024. */
+  /**
+   * The maximum number of unauthenticated connections. If there are more, one is closed: see `AddressQueue`. Default
+   * 1,024.
+   */
   readonly maxUnauthenticated?: number | undefined;
   /** With false, no byte reaches the HTTP/2 code: such a connection is closed. Default true. */
   readonly http2?: boolean | undefined;
-  /** Requests with any other `Origin` header are refused. */
+  /** Requests with any other `Origin` header are rejected. */
   readonly allowedOrigins: readonly string[];
-  /** Whether a `Host` header names this member. Requests for other hosts are refused. Default: every header does. */
+  /** Whether a `Host` header names this member. Requests for other hosts are rejected. Default: every header does. */
   readonly isOurHost?: ((host: string) => boolean) | undefined;
   /**
-   * Judges requests for the member's own page, which has other rules for origins and host names. Returns `true` if the
-   * request may go on, a text with the reason if it is refused, and `undefined` if it is not for the page.
+   * Checks requests for the member's web UI, which has its own rules for origins and host names. Returns `true` if the
+   * request is allowed, the reason as text if it is rejected, and `undefined` if it is not for the UI.
    */
   readonly judgePage?: ((request: BrowserRequest) => string | true | undefined) | undefined;
   readonly onConnection: (connection: Connection) => void;
   /**
-   * Gets every HTTP request that does not ask for a WebSocket. Requests from foreign origins, or for foreign host
-   * names, are refused before. Default: the answer is 404.
+   * Receives every HTTP request that is not a WebSocket upgrade. Requests from foreign origins, or for foreign host
+   * names, are rejected before. Default: the response is 404.
    */
   readonly onRequest?: (exchange: HttpExchange) => void;
 }
 
 export interface Listener {
-  /** The address for other machines, with the real port. */
+  /** The URL to advertise to other machines, with the real port. */
   readonly url: string;
-  /** Also ends the accepted connections. */
+  /** Also closes the accepted connections. */
   close(): Promise<void>;
 }
 
 export interface DialOptions {
   readonly maxFrameBytes: number;
   readonly timeoutMs: number;
-  /** Ends the attempt at once, so that it does not keep the process alive. The network in memory ignores it. */
+  /** Aborts the attempt immediately, so that it does not keep the process alive. The simulated network ignores it. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -135,8 +142,8 @@ export interface Network {
   /** Rejects with `ADDRESS_IN_USE` or `BAD_CONFIG`. */
   listen(options: ListenOptions): Promise<Listener>;
   /**
-   * Resolves when the connection is open. Rejects with `UNAVAILABLE` if nobody answers in time, with `TLS_FAILED` if
-   * TLS fails, and with `BAD_CONFIG` if the address is malformed.
+   * Resolves when the connection is open. Rejects with `UNAVAILABLE` if there is no response in time, with `TLS_FAILED`
+   * if TLS fails, and with `BAD_CONFIG` if the address is malformed.
    */
   dial(url: string, options: DialOptions): Promise<Connection>;
 }

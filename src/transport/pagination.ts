@@ -1,23 +1,23 @@
-/** Reads a long range in pages, so that neither the member nor the caller needs memory for all of it. */
+/** Pagination: reads a long range in pages, so that neither the member nor the caller needs memory for all of it. */
 import { StoreError } from "../base/errors.ts";
 import { following } from "../protocol/range.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import type { RangeResult, Response } from "../protocol/responses.ts";
 
-/** A page has about as many bytes. The last value of a page may be longer. */
+/** The approximate size of a page. The last value of a page may exceed it. */
 const PAGE_BYTES = 1 << 20;
 /**
- * An etcd counts only keys. So each page asks for as many keys as would fit if their values were as long as those
- * before. The first page asks for few, because nothing is known yet.
+ * etcd limits pages only by the number of keys. So each page requests as many keys as would fit if their values were as
+ * large as the previous ones. The first page requests few, because nothing is known yet.
  */
 const FIRST_KEYS = 10;
 const KEYS_MAX = 4_096;
 
 /**
- * Yields the pages of a range, in the order of the keys. There is always at least one, and `more` says whether another
- * follows. From the second page on, the request has the revision of the first one. If a page is too large for the
- * caller, it is read again with fewer keys. The next pages then grow slowly, because an etcd reads all values of a page
- * before the caller can refuse it. Throws the errors of `read`.
+ * Yields the pages of a range, in key order. There is always at least one, and `more` says whether another follows.
+ * From the second page on, the request has the revision of the first one. If a page is too large for the caller, it is
+ * retried with fewer keys. The next pages then grow slowly, because etcd reads all values of a page before the caller
+ * can reject it. Throws the errors of `read`.
  */
 export async function* pagesOf(
   request: RangeRequest,

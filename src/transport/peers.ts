@@ -1,6 +1,7 @@
 /**
- * Connects the members of a cluster. Decides which member dials, which connections are refused, and how many messages
- * may wait. `send` queues messages, and `flush` sends them: one frame for each peer, if they fit.
+ * The peer transport: a full mesh of connections between the members of a cluster. Decides which member dials, which
+ * connections are rejected, and how many messages may be queued. `send` queues messages, and `flush` sends them: one
+ * frame per peer, if they fit.
  */
 import { ByteReader, type PendingBytes } from "../base/binary.ts";
 import { EMPTY, get32, viewOf, writeCounter } from "../base/bytes.ts";
@@ -36,13 +37,13 @@ export interface PeerMeshOptions {
   readonly listenUrl?: string | undefined;
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
-  /** Milliseconds between two pings. A peer that is silent for three pings counts as gone. Default 1,000. */
+  /** Milliseconds between two pings. A peer that is silent for three pings is considered down. Default 1,000. */
   readonly pingMs?: number;
-  /** The longest time for a handshake. Default 5,000. */
+  /** The timeout for a handshake. Default 5,000. */
   readonly handshakeMs?: number;
   /** Returns what the other side's `onHello` gets. */
   readonly hello: () => Uint8Array;
-  /** Messages flow once this promise is fulfilled on both sides. If it rejects, the connection is refused. */
+  /** Messages flow once this promise is fulfilled on both sides. If it rejects, the connection is rejected. */
   readonly onHello: (peer: MemberId, bytes: Uint8Array) => Promise<void>;
   /** `bytes` never change. */
   readonly onMessage: (from: MemberId, bytes: Uint8Array) => void;
@@ -50,49 +51,51 @@ export interface PeerMeshOptions {
   readonly onDown: (peer: MemberId, reason: string) => void;
   readonly onRoundTrip: (peer: MemberId, ms: number) => void;
   /**
-   * A member that is not among the peers has connected, and has proved that it belongs to this cluster. It is refused,
+   * A member that is not among the peers has connected, and has proved that it belongs to this cluster. It is rejected,
    * unless this call makes it a peer.
    */
   readonly onUnknown?: (peer: Peer) => void;
-  /** Absent: a member of another cluster is refused before it can prove anything. */
+  /** If absent, a member of another cluster is rejected before it can prove anything. */
   readonly otherCluster?: OtherCluster;
   /** Whether a member was removed. A removed member never comes back. */
   readonly isRemoved?: (id: MemberId) => boolean;
-  /** A peer that has proved itself says that this member was removed. */
+  /** An authenticated peer reports that this member was removed. */
   readonly onRemoved?: (by: MemberId) => void;
   /** Set the connection's handlers before this returns. */
   readonly onStream: (from: MemberId, connection: Connection) => void;
   /**
-   * Called when an attempt to connect has failed for a reason that does not go away by itself. For example, the member
-   * at `url` has refused this one.
+   * Called when a connection attempt has failed with a permanent error. For example, the member at `url` has rejected
+   * this one.
    */
   readonly onRefused?: (url: string, error: StoreError) => void;
   /**
-   * Another member has called `PeerMesh.ask`, and has proved that it knows the secret. Absent: the connection is
-   * refused.
+   * Another member has called `PeerMesh.ask`, and has proved that it knows the secret. If absent, the connection is
+   * rejected.
    */
   readonly onQuestion?: (connection: Connection) => void;
 }
 
 /**
- * If this many bytes wait for a peer, bulk messages are refused. Twice as many as Raft sends without an answer
- * (`inflightBytesMax`): after a refusal, Raft sends only one message at a time until the peer answers.
+ * Backpressure: if this many bytes are queued for a peer, bulk messages are rejected. This is twice what Raft keeps in
+ * flight (`inflightBytesMax`): after a rejection, Raft sends only one message at a time until the peer responds.
  */
 const BULK_BYTES_MAX = 8 << 20;
-/** Control messages are refused only from this many bytes on, so that heartbeats pass when bulk messages do not. */
+/**
+ * Control messages are rejected only from this many bytes on, so that heartbeats get through when bulk messages do not.
+ */
 const CONTROL_BYTES_MAX = 12 << 20;
 /**
- * The pause between two attempts doubles, from `RETRY_LEAST_MS` up to `RETRY_MOST_MS`. It stays short: if the third
- * member fails, the other two cannot elect a leader without a connection.
+ * Exponential backoff between connection attempts, from `RETRY_LEAST_MS` up to `RETRY_MOST_MS`. It stays short: if the
+ * third member fails, the other two cannot elect a leader without a connection.
  *
- * After a refusal it may grow to `REFUSED_MOST_MS`.
+ * After a rejection it may grow to `REFUSED_MOST_MS`.
  */
 const RETRY_LEAST_MS = 50;
 const RETRY_MOST_MS = 250;
 const REFUSED_MOST_MS = 1_000;
-/** Failures that may go away by themselves. */
+/** Transient failures. */
 const TEMPORARY: ReadonlySet<string> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "TOO_MANY_CONNECTIONS"]);
-/** After a connection that lasted this long, the pauses begin at `RETRY_LEAST_MS` again. */
+/** After a connection that lasted this long, the backoff resets to `RETRY_LEAST_MS`. */
 const LIVED_MS = 2_000;
 /**
  * The member with the smaller id should dial. If it has not done so for about this long, it may not know the address,
@@ -109,31 +112,33 @@ const PING_MS = 1_000;
 const HANDSHAKE_MS = 5_000;
 const SILENT_BEATS = 3;
 const SOON_MS = 60_000;
-/** The most incoming connections without proof of the secret. If one more comes, the oldest is refused. */
+/**
+ * The maximum number of incoming connections without proof of the secret. If one more arrives, the oldest is rejected.
+ */
 const HALF_OPEN_MAX = 32;
-/** Connections of peers leave this many file descriptors free, because the member needs them for its own files. */
+/** The file descriptors that peer connections leave free, because the member needs them for its own files. */
 const NOT_FOR_PEERS = 24;
-/** Stands for the id of the other member in `ask`, because the asking member does not know the real id. */
+/** A placeholder for the other member's id in `ask`, because the caller does not know the real id. */
 const NOBODY = memberId(1);
 
 /**
- * After this many bytes, a frame ends. A peer sees a frame only when all of it has arrived. On a slow connection, a
- * follower would otherwise hear nothing from the leader for longer than an election timeout.
+ * The target size of a frame. A peer sees a frame only when all of it has arrived. On a slow connection, a follower
+ * would otherwise hear nothing from the leader for longer than an election timeout.
  */
 const FRAME_BYTES = 1 << 20;
-/** The most bytes of memory that are kept for the next frame to a peer. */
+/** The maximum size of the buffer that is kept for the next frame to a peer. */
 const ROOM_BYTES = 4 << 20;
 
 const PING = 1;
 const PONG = 2;
 /** The receiver should open a stream to the sender. */
 const OPEN_STREAM = 3;
-/** Each frame of messages begins with its number, so that the receiver can drop repeated frames. */
+/** Each frame of messages starts with its sequence number, so that the receiver can drop duplicates. */
 const NUMBER_BYTES = 8;
 const NUMBERED = MESSAGE_OVERHEAD + NUMBER_BYTES;
 /**
- * A ping, a pong or `OPEN_STREAM`: four zero bytes, the kind and the time. A frame of messages never begins with four zero bytes: it
- * begins with the length of the frame's number.
+ * A ping, a pong or `OPEN_STREAM`: four zero bytes, the kind and the time. A frame of messages never starts with four
+ * zero bytes: it starts with the length of its sequence number.
  */
 const PING_BYTES = MESSAGE_OVERHEAD + 9;
 
@@ -145,7 +150,7 @@ interface Link {
   readonly regular: boolean;
   readonly maxFrameBytes: number;
   readonly since: number;
-  /** The number of the next frame. Always the first message in `control`. */
+  /** The sequence number of the next frame. Always the first message in `control`. */
   readonly number: Uint8Array;
   sent: number;
   readonly received: Arrivals;
@@ -153,7 +158,9 @@ interface Link {
   readonly bulk: (Uint8Array | PendingBytes)[];
   /** Bytes in `control` and `bulk` with their framing, without `number`. */
   queuedBytes: number;
-  /** Memory for the next frame. New memory for each frame with long values would cost more than filling it. */
+  /**
+   * A reusable buffer for the next frame. With large values, allocating one per frame would cost more than filling it.
+   */
   room: Uint8Array;
   silentBeats: number;
   readonly incomingBytes: Arriving;
@@ -165,7 +172,7 @@ export interface PeerTraffic {
   sentBytes: number;
   receivedBytes: number;
   sendFailures: number;
-  /** How many connections in a row have fallen silent within `SOON_MS` of their beginning. */
+  /** How many connections in a row have stalled within `SOON_MS` of opening. */
   silences: number;
 }
 
@@ -175,11 +182,11 @@ interface KnownPeer extends PeerTraffic {
   nextUrl: number;
   link: Link | undefined;
   dialling: boolean;
-  /** Takes the stream that this member has asked the peer to open. */
+  /** Receives the stream that this member has requested the peer to open. */
   onAskedStream: ((connection: Connection) => void) | undefined;
   timer: Timer | undefined;
   failures: number;
-  /** The last attempt ended with an error that is not in `TEMPORARY`. */
+  /** The last attempt failed with an error that is not in `TEMPORARY`. */
   refused: boolean;
   lastFailure: string;
 }
@@ -235,7 +242,7 @@ export class PeerMesh {
     const listed = new Set(peers.map(({ id }) => id));
     for (const peer of [...this.#peers.values()]) {
       if (listed.has(peer.id)) continue;
-      // Send what waits: the last message may tell the peer that it was removed.
+      // Flush the queue: the last message may notify the peer that it was removed.
       if (peer.link !== undefined) this.#flushPeer(peer.link);
       this.#drop(peer, "MEMBER_REMOVED: not a member of this cluster any more");
       peer.timer?.cancel();
@@ -276,8 +283,9 @@ export class PeerMesh {
   }
 
   /**
-   * Queues a message for the next `flush`. It arrives at most once, and must not change before `flush`. Returns false
-   * if it was not queued: the peer is not connected, too many bytes wait for it, or the message is empty or too large.
+   * Queues a message for the next `flush`. It is delivered at most once, and must not change before `flush`. Returns
+   * false if it was not queued: the peer is not connected, too many bytes are queued for it, or the message is empty or
+   * too large.
    */
   send(to: MemberId, message: Uint8Array | PendingBytes, control: boolean): boolean {
     const peer = this.#peers.get(to);
@@ -315,14 +323,14 @@ export class PeerMesh {
     return this.#peers.get(id)?.link !== undefined;
   }
 
-  /** When the connection began, by this member's clock. Undefined if there is no connection. */
+  /** When the connection opened, by this member's clock. Undefined if there is no connection. */
   connectedSince(id: MemberId): number | undefined {
     return this.#peers.get(id)?.link?.since;
   }
 
   /**
-   * Opens a second connection to a peer, for data that would delay the messages. Set its handlers at once. Rejects with
-   * `UNAVAILABLE`, or with the peer's refusal.
+   * Opens a second connection to a peer, for data that would delay the messages. Set its handlers immediately. Rejects
+   * with `UNAVAILABLE`, or with the peer's error.
    */
   async openStream(to: MemberId): Promise<Connection> {
     const peer = this.#peers.get(to);
@@ -367,13 +375,13 @@ export class PeerMesh {
 
   #openAskedStream({ id, urls, nextUrl }: KnownPeer): void {
     const take = (_proven: Peer, connection: Connection): void => this.#takeStream(id, connection);
-    // If this fails, the peer asks again.
+    // If this fails, the peer retries.
     if (urls[nextUrl] !== undefined) this.#connect(id, urls[nextUrl], "asked stream", take, () => {});
   }
 
   /**
-   * Connects to the member at this address, whichever it is. A new member uses this before it knows its own id and the
-   * cluster's id. Set the connection's handlers at once. Rejects as `openStream` does.
+   * Opens a one-off query to the member at this address, whichever it is. A new member uses this before it knows its
+   * own id and the cluster id. Set the connection's handlers immediately. Rejects as `openStream` does.
    */
   ask(url: string): Promise<Connection> {
     return new Promise((resolve, reject) =>
@@ -382,7 +390,8 @@ export class PeerMesh {
   }
 
   /**
-   * Does not end the connections that `openStream` or `ask` returned. After this, only `onRefused` may still be called.
+   * Does not close the connections that `openStream` or `ask` returned. After this, only `onRefused` may still be
+   * called.
    */
   close(): Promise<void> {
     this.#closed ??= this.#close();
@@ -391,7 +400,7 @@ export class PeerMesh {
 
   async #close(): Promise<void> {
     this.#beat?.cancel();
-    // First end the handshakes, because each end sets a timer for the next attempt. Then cancel the timers.
+    // First abort the handshakes, because each failure sets a retry timer. Then cancel the timers.
     for (const handshake of [...this.#handshakes]) {
       handshake.refuse(new StoreError("STOPPED", { message: "this member closes" }));
     }
@@ -405,7 +414,7 @@ export class PeerMesh {
     await this.#listener?.close();
   }
 
-  /** Replaces an earlier plan. */
+  /** Schedules the next dial, and replaces an earlier schedule. */
   #plan(peer: KnownPeer, inMs: number): void {
     if (peer.dialling || peer.link !== undefined) return;
     peer.timer?.cancel();
@@ -420,7 +429,7 @@ export class PeerMesh {
     const { random, self } = this.#o;
     const most = Math.min(peer.refused ? REFUSED_MOST_MS : RETRY_MOST_MS, RETRY_LEAST_MS * 2 ** peer.failures);
     const wait = self.id < peer.id ? most : OVERDUE_MS;
-    // Both sides lose a connection at the same time. They must not dial at the same time too, so add a random part.
+    // Both sides lose a connection at the same time. They must not dial at the same time too, so add jitter.
     this.#plan(peer, wait * (0.5 + random.next() / 2));
   }
 
@@ -451,7 +460,7 @@ export class PeerMesh {
     );
   }
 
-  /** Calls `done` in the turn in which the connection becomes usable. */
+  /** Calls `done` in the event loop iteration in which the connection becomes usable. */
   #connect(
     target: MemberId,
     url: string,
@@ -513,8 +522,8 @@ export class PeerMesh {
       },
       onFailed: (error: StoreError, by: string) => {
         end();
-        // Members that start often dial each other at once. One of the two connections is then refused, which is no
-        // reason for a warning.
+        // Members that are starting often dial each other at once. One of the two connections is then rejected, which
+        // needs no warning.
         if (!(error.code in UNREACHED)) this.#refusals.note(connection.remote, error, by);
       },
     };
@@ -535,9 +544,9 @@ export class PeerMesh {
   }
 
   /**
-   * Returns the error with which to refuse a member, if any. If two connections compete, both sides keep the same one.
-   * If the peer has restarted, the connection of its newer run wins. Otherwise the connection that the member with the
-   * smaller id has dialled wins. If it dialled both or neither, the newer one wins.
+   * Returns the error with which to reject a member, if any. If two connections compete, both sides keep the same one.
+   * If the peer has restarted, the connection of its newer incarnation wins. Otherwise the connection that the member
+   * with the smaller id has dialled wins. If it dialled both or neither, the newer one wins.
    */
   #refusalOf(proven: Peer, regular: boolean): StoreError | undefined {
     if (proven.purpose === "question") return undefined;
@@ -548,7 +557,7 @@ export class PeerMesh {
           message: `member ${formatId(proven.id)} was removed from the cluster`,
         });
       }
-      // The peer may have been added a moment ago, and this member may not know that yet. The peer tries again.
+      // The peer may have been added a moment ago, and this member may not know that yet. The peer retries.
       return new StoreError("MEMBER_NOT_FOUND", {
         message: `member ${formatId(proven.id)} is not known to ${formatId(this.#o.self.id)} (not yet added, or removed)`,
       });
@@ -612,7 +621,7 @@ export class PeerMesh {
 
   #receiver(peer: KnownPeer, link: Link): (frame: Uint8Array) => void {
     const onMessage = (bytes: Uint8Array): void => {
-      // An earlier message of this frame may have ended the connection.
+      // An earlier message of this frame may have closed the connection.
       if (peer.link !== link) return;
       if (bytes.length === 0) throw new RangeError("an empty message");
       this.#o.onMessage(peer.id, bytes);
@@ -631,8 +640,8 @@ export class PeerMesh {
         const number = new ByteReader(frame, MESSAGE_OVERHEAD).counter();
         if (link.received.isFirst(number)) decodeFrame(frame.subarray(NUMBERED), onMessage);
       } catch (error) {
-        // Ignore a repeated frame of the handshake, which the simulator's network may send. Ignore errors too if a
-        // message has already ended the connection.
+        // Ignore a duplicate handshake frame, which the simulator's network may deliver. Ignore errors too if a message
+        // has already closed the connection.
         if (isHandshakeFrame(frame) || peer.link !== link) return;
         const why = messageOf(error);
         this.#o.log.warn({ peer: formatId(peer.id), error: why }, "a peer sent a malformed frame");
@@ -649,7 +658,7 @@ export class PeerMesh {
     if (kind === PING) link.connection.send(pingFrame(PONG, at));
     else if (kind === OPEN_STREAM) this.#openAskedStream(peer);
     else if (kind !== PONG) throw new RangeError(`unknown frame of kind ${kind}`);
-    // Only an answer to a ping of this connection counts.
+    // Only a pong for a ping of this connection counts.
     else if (at >= link.since && at <= now) this.#o.onRoundTrip(peer.id, now - at);
   }
 
@@ -684,7 +693,7 @@ export class PeerMesh {
     this.#beat ??= clock.every(pingMs, () => this.#onBeat(pingMs));
   }
 
-  /** Counts beats instead of time. Otherwise all peers would seem silent after a pause of this process. */
+  /** Counts ticks instead of time. Otherwise all peers would seem silent after a pause of this process. */
   #onBeat(pingMs: number): void {
     const now = this.#o.clock.now();
     for (const peer of [...this.#peers.values()]) {
@@ -717,7 +726,7 @@ export class PeerMesh {
   #logFailure(peer: KnownPeer, url: string, error: StoreError): void {
     const { log, onRefused } = this.#o;
     // `MEMBER_REMOVED` is expected if this member was removed and added again, and still uses its old id. `onRefused`
-    // then asks the cluster for the new id.
+    // then requests the new id from the cluster.
     const isExpected = error.code in UNREACHED || (error.code === "MEMBER_REMOVED" && onRefused !== undefined);
     const fields = { peer: formatId(peer.id), url, code: error.code, reason: error.message };
     const text = `${error.code} ${error.message}`;
@@ -728,7 +737,7 @@ export class PeerMesh {
   }
 }
 
-/** Errors that are no reason for a warning, because members come and go. */
+/** Errors that need no warning, because members come and go. */
 const UNREACHED: Readonly<Record<string, true>> = { UNAVAILABLE: true, CONNECTION_LOST: true, STOPPED: true };
 
 /** Closes the connection, and ignores all its later callbacks. */

@@ -1,6 +1,7 @@
 /**
- * The calls of one channel that wait for their answers, by their numbers. Every way to ask a member has this table. Each
- * call ends once: with its answer, at its deadline, by its signal, or when its channel gives it up.
+ * Pending calls: the calls of one channel that wait for their responses, by number. Every transport to a member uses
+ * this table. Each call settles once: with its response, at its deadline, by its signal, or when its channel gives up
+ * on it.
  */
 import { onceAborted } from "../base/abort.ts";
 import { type ErrorCode, outcomeWithoutAnswer, StoreError, type StoreErrorOptions } from "../base/errors.ts";
@@ -17,11 +18,11 @@ export interface WaitingCall<More> {
   readonly changesNothing: boolean;
   /** The bytes of the request. */
   readonly size: number;
-  /** What only this kind of channel needs. */
+  /** Data specific to the kind of channel. */
   readonly more: More;
   readonly resolve: (response: Response) => void;
   readonly reject: (error: unknown) => void;
-  /** The member may have the request, so the outcome of a write is unknown without its answer. */
+  /** The member may have received the request, so without a response the outcome of a write is unknown. */
   isSent: boolean;
   deadline: number;
   /** Removes the listener from the signal. */
@@ -31,13 +32,13 @@ export interface WaitingCall<More> {
 export interface WaitingCallsOptions<More> {
   readonly clock: Clock;
   readonly maxCalls: number;
-  /** The most bytes of the requests of all calls together. */
+  /** The maximum bytes of all pending requests together. */
   readonly maxBytes: number;
   /** The bits that the number of a call may have. Default: 32. */
   readonly numberMask?: number;
   /** Calls wait this much longer than their timeout, because a late error says more than "timeout". Default 200. */
   readonly graceMs?: number;
-  /** The call has ended without an answer, and the member may still work on it. */
+  /** The call has failed without a response, and the member may still be working on it. */
   readonly givenUp?: (call: WaitingCall<More>) => void;
 }
 
@@ -46,7 +47,7 @@ export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
   readonly #deadlines: DeadlineTimer;
   #bytes = 0;
   #last = 0;
-  /** Called each time that the last call has ended. */
+  /** Called whenever the last pending call has settled. */
   onEmpty: (() => void) | undefined;
 
   constructor(options: WaitingCallsOptions<More>) {
@@ -94,14 +95,14 @@ export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
     return call;
   }
 
-  /** The request leaves now. The member counts the timeout from now on too. */
+  /** The request is sent now. The member also counts the timeout from now. */
   sent(call: WaitingCall<More>, now: number = this.#o.clock.now()): void {
     call.isSent = true;
     call.deadline = now + call.options.timeoutMs + (this.#o.graceMs ?? 200);
     this.#deadlines.arm(call.deadline);
   }
 
-  /** The call has its answer. Returns false if it had ended before. */
+  /** Removes a call that has its response. Returns false if it had already settled. */
   end(call: WaitingCall<More>): boolean {
     if (!this.delete(call.number)) return false;
     this.#bytes -= call.size;
@@ -117,13 +118,13 @@ export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
     call.reject(new StoreError(code, { ...more, outcome }));
   }
 
-  /** The oldest call fails first, because callers may repeat a call as soon as it fails. */
+  /** The oldest call fails first, because callers may retry a call as soon as it fails. */
   giveUpAll(code: ErrorCode, more: StoreErrorOptions, which: (call: WaitingCall<More>) => boolean = () => true): void {
     const calls = this.values().filter(which);
     for (const call of calls.sort((a, b) => a.number - b.number)) this.giveUp(call, code, more);
   }
 
-  /** The timer would keep a program alive that has closed its client. */
+  /** The timer would keep an application alive after it has closed its client. */
   stop(): void {
     this.#deadlines.stop();
   }

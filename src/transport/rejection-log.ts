@@ -5,10 +5,15 @@ import type { Logger } from "../platform/log.ts";
 /** Within this time, each reason is logged as a warning only once. */
 const REPEATED_MS = 10_000;
 
-/** The most warnings within that time. A reason may quote a stranger, who could send a new text each time. */
+/**
+ * The maximum number of warnings within that time. A reason may quote an untrusted client, which could send a new text
+ * each time.
+ */
 const WARNINGS_MAX = 16;
 
-/** Logs why connections are refused. Anybody may connect, so a thousand refusals must not fill the log. */
+/**
+ * A rate-limited log of rejected connections. Any client may connect, so a thousand rejections must not flood the log.
+ */
 export class RefusalLog {
   readonly #log: Logger;
   readonly #clock: Clock;
@@ -20,7 +25,7 @@ export class RefusalLog {
     this.#clock = clock;
   }
 
-  /** `by` says which side refused. */
+  /** `by` says which side rejected the connection. */
   note(remote: string, { code, message }: StoreError, by: string): void {
     const text = `${code} ${message}`;
     const now = this.#clock.now();
@@ -34,7 +39,8 @@ export class RefusalLog {
       return;
     }
     this.#warned.set(text, now);
-    // Every `member replace` causes this refusal, and the removed member itself logs why. So it is no warning here.
+    // Every `member replace` causes this rejection, and the removed member itself logs why. So it is not a warning
+    // here.
     const level = code === "MEMBER_REMOVED" && by === "this side" ? "info" : "warn";
     this.#log[level](fields, "a connection was refused");
   }

@@ -1,6 +1,7 @@
 /**
- * Flow control of one watch stream, on the server. The client grants a window of bytes, and gives back the bytes that
- * it has read. While the window is empty, no events are sent. So a client that does not read costs little memory.
+ * Credit-based flow control (backpressure) of one watch stream, on the server. The client grants a window of bytes, and
+ * returns credit for the bytes that it has read. While the window is exhausted, no events are sent. So a client that
+ * does not read costs little memory.
  */
 import { StoreError } from "../base/errors.ts";
 import {
@@ -14,24 +15,25 @@ import { type MemoryAccount, unlimitedAccount } from "./memory-budget.ts";
 
 type ServedRequest = Parameters<ServedWatch["request"]>[0];
 
-/** The most requests that may wait until the window and the connection have room again. */
+/** The maximum number of requests that are queued until the window and the connection have capacity again. */
 const WAITING_MAX = 1_024;
-/** The most watchers of one stream. */
+/** The maximum number of watchers per stream. */
 const WATCHERS_MAX = 16_384;
 /** The memory of a stream, and of a watcher besides its keys. */
 const STREAM_BYTES = 1_536;
 const WATCHER_BYTES = 512;
-/** The memory of a request that waits. */
+/** The memory of a queued request. */
 const WAITING_BYTES = 64;
 
 export interface WatchFlowHost {
-  /** Pays for the stream and its watchers. Default: no limit. */
+  /** Is charged for the stream and its watchers. Default: no limit. */
   readonly account?: MemoryAccount | undefined;
   open(outlet: WatchOutlet): ServedWatch;
   /** Sends the message, and returns how many bytes of the window it has used. */
   deliver(response: WatchResponse): number;
   /**
-   * False while too many bytes wait in the connection. When there is room again, the host calls `WatchFlow.resume()`.
+   * False while too many bytes are queued in the connection. When there is capacity again, the host calls
+   * `WatchFlow.resume()`.
    */
   hasRoom(): boolean;
   ended(error: StoreError): void;
@@ -46,7 +48,7 @@ export class WatchFlow {
   #ended = false;
   readonly #account: MemoryAccount;
   #chargedBytes = 0;
-  /** The costs of creations that have no response yet, in their order. */
+  /** The costs of the create requests that have no response yet, in order. */
   readonly #creating: number[] = [];
   /** The costs of the watchers, by their ids. */
   readonly #costs = new Map<number, number>();
@@ -106,7 +108,7 @@ export class WatchFlow {
     }
   }
 
-  /** Returns false if the client gives back more than it was sent. */
+  /** Returns false if the client returns more credit than it was sent bytes. */
   consumed(bytes: number): boolean {
     this.#left += bytes;
     if (this.#left > this.#windowBytes) return false;
@@ -122,7 +124,7 @@ export class WatchFlow {
     if (this.#writable) this.#served.resume();
   }
 
-  /** The client has gone, or has ended the stream. */
+  /** The client has disconnected, or has closed the stream. */
   close(): void {
     if (this.#ended) return;
     this.#ended = true;
@@ -154,7 +156,7 @@ export class WatchFlow {
   }
 }
 
-/** A key may be a view of a much larger message, and would keep all of it in memory. */
+/** Copies the keys: a key may be a view of a much larger message, and would retain all of it. */
 function withOwnKeys(request: ServedRequest): ServedRequest {
   if (request.kind === "observe") return { ...request, name: new Uint8Array(request.name) };
   if (request.kind !== "create") return request;

@@ -1,4 +1,4 @@
-/** The part "Changes": shows the last changes and each new one as it happens, or what has happened since a time. */
+/** The "Changes" view: a live feed of the latest changes, or the history since a given time. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
@@ -10,17 +10,20 @@ import { persist, Trouble, useAnswer, useSession } from "./session.tsx";
 import { grouped, keyName, many, short, shown, timeOfDay, toAddress } from "./text.ts";
 
 const ROWS_MAX = 100;
-/** How many revisions the page looks back at first. With fewer than `ROWS_MIN` changes there, it looks further. */
+/** How many revisions the view looks back at first. If it finds fewer than `ROWS_MIN` changes, it looks further. */
 const LOOKS_BACK = [100, 10_000];
 const ROWS_MIN = 10;
-/** One revision may have changed a million keys, so the page gives up reading what was before it came. */
+/** The timeout for loading earlier changes, because one revision may have changed a million keys. */
 const PATIENCE_MS = 5_000;
-/** The most new rows in one frame of the screen. With more, the page would become slow. */
+/** The limit for new rows per animation frame. More would slow down the web UI. */
 const FRAME_ROWS = 25;
 const WATCH = { prefix: true, onlyReadable: true } as const;
 
 interface ChangeRow extends WatchEvent {
-  /** `undefined`: the page was not there, so only the members' moments tell the time. */
+  /**
+   * `undefined` if the change happened before the watch was open. Then only the members' revision timestamps give the
+   * time.
+   */
   readonly time?: string | undefined;
 }
 
@@ -59,9 +62,9 @@ export function Changes() {
   );
 }
 
-/** Reads the changes since a revision until now, or at least until there are more than `most`. */
+/** Reads the changes from a revision until now, or until there are more than `most`. */
 async function read(client: Client, prefix: string, startRevision: number, signal: AbortSignal, most = Infinity) {
-  // Without a majority, the member still has what was before.
+  // Even without a quorum, the member still has the history.
   const watch = client.watch(prefix, { ...WATCH, startRevision, requireLeader: false, signal });
   const { revision } = await watch.opened();
   watch.requestProgress();
@@ -85,7 +88,7 @@ function Earlier({ prefix, first, moments, go }: EarlierProps) {
   const { answer, error } = useAnswer(ask, Infinity, prefix, first);
   const events = answer ?? [];
   const last = events[ROWS_MAX - 1]?.kv.modRevision;
-  /** How many more keys the last change has changed. */
+  /** How many keys of the last revision are not shown. */
   const left = events.slice(ROWS_MAX).filter(({ kv }) => kv.modRevision === last).length;
   return (
     <>
@@ -110,14 +113,16 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
   const { client, isEtcd, cutAt } = useSession();
   const [rows, setRows] = useState<readonly ChangeRow[]>([]);
   const [dropped, setDropped] = useState(0);
-  /** The changes since the page was opened, and when that was. */
+  /** The number of changes since the view was opened, and when that was. */
   const [count, setCount] = useState(0);
   const [since] = useState(() => timeOfDay(Date.now()));
   const [isPaused, setPaused] = useState(false);
   /** A member has accepted the watch, so no change from now on is missed. */
   const [isOpen, setOpen] = useState(false);
   const [error, setError] = useState<Error>();
-  /** The page has seen all changes before this revision. While it is hidden, paused or cut off, it has no watch. */
+  /**
+   * The view has seen all changes before this revision. While it is hidden, paused or disconnected, it has no watch.
+   */
   const from = useRef<number | undefined>(undefined);
   const isOff = isPaused || cutAt !== undefined;
 
@@ -129,7 +134,7 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
     let isDrawing = false;
     /** Changes up to this revision happened before the watch was open. */
     let opened = 0;
-    // There may be thousands of changes a second, so draw only once for each frame of the screen.
+    // There may be thousands of changes per second, so render only once per animation frame.
     const draw = (): void => {
       const now = timeOfDay(Date.now());
       const fresh = waiting
@@ -174,7 +179,7 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
       }
     };
     const tell = (reason: Error): void => {
-      // The store has forgotten changes that the page has missed.
+      // Changes that the view has missed were compacted.
       if (StoreError.is(reason, "COMPACTED")) from.current = undefined;
       setError(reason);
     };

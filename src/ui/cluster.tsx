@@ -1,4 +1,4 @@
-/** The part "Cluster": what is wrong and what to do, and the figures of each member. */
+/** The "Cluster" view: health issues with advice, and the stats of each member. */
 import { useRef } from "preact/hooks";
 import { findings } from "../health/checks.ts";
 import type { MemberVitals, Sample } from "../health/stats.ts";
@@ -10,7 +10,7 @@ import { bytes, duration, grouped, many, timeOfDay } from "./text.ts";
 const REFRESH_MS = 5_000;
 const MINUTE = 60_000;
 const SPANS = { "15 min": 15 * MINUTE, "1 hour": 60 * MINUTE };
-/** The answers of an hour. */
+/** One hour of responses. */
 const ANSWERS_MAX = (60 * MINUTE) / REFRESH_MS;
 
 type ClusterVitals = readonly MemberVitals[];
@@ -71,7 +71,7 @@ export function Cluster() {
   );
 }
 
-/** Adds the newest figures of each answer since `past` to the samples there. */
+/** Appends the latest stats of each response since `past` to the samples of `past`. */
 function continued(past: ClusterVitals, answers: readonly ClusterVitals[], spanMs: number): ClusterVitals {
   return answers.at(-1)!.map((vitals) => {
     const same = (all: ClusterVitals) => all.find(({ member }) => member.id === vitals.member.id);
@@ -87,7 +87,7 @@ function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] })
   const [chosen, setSpan] = useChoice("span");
   const span = chosen in SPANS ? (chosen as keyof typeof SPANS) : "15 min";
   const present = answers.at(-1)!.filter(({ now }) => now !== undefined).length;
-  // These are a hundred times as many numbers as the newest figures. So ask again only when a member comes or goes.
+  // The history is a hundred times as large as the latest stats. So refetch it only when a member comes or goes.
   const { answer } = useAnswer(
     (client, signal) => client.vitals({ signal, pastMs: SPANS[span] }),
     Infinity,
@@ -148,7 +148,7 @@ function outlook(members: readonly MemberVitals[], leader: MemberVitals): string
   return `${nameOf(leader)} leads. ${next}`;
 }
 
-/** How far behind a member is, on a scale of powers of ten: 0 is far behind, 1 has everything. */
+/** A member's replication lag on a logarithmic scale: 0 is far behind, 1 is caught up. */
 const place = (behind: number): number => 1 - Math.min(1, Math.log10(1 + Math.max(0, behind)) / 5);
 const MARKS = [10_000, 1_000, 100, 10];
 
@@ -184,7 +184,7 @@ function Members({
       <tbody>
         {members.map((vitals, i) => {
           const { member, now, error, version } = vitals;
-          // If the member does not answer, the leader still knows its last index.
+          // If the member does not respond, the leader still knows its last index.
           const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
           const behind = Math.max(0, last - index);
           const how = error === undefined ? `${many(behind, "entry", "entries")} behind` : "does not answer";

@@ -1,10 +1,10 @@
-/** Differences between two values. The work is done in small tasks, so that the page answers meanwhile. */
+/** Diffs of two values. The work is split into small tasks, so that the web UI stays responsive. */
 import { type ChangeObject, diffLines } from "diff";
 import { useEffect, useState } from "preact/hooks";
 import { many } from "./text.ts";
 
 const DIFF_MS = 25;
-/** The page shows at most this much of each difference. */
+/** The limits for the number of hunks shown, and for the characters of each. */
 const [PLACES_MAX, LETTERS_MAX] = [30, 2_000];
 
 type Parts = readonly ChangeObject<string>[];
@@ -16,7 +16,7 @@ function useParts(
 ): Parts | "too much" | undefined {
   const [parts, setParts] = useState<Parts | "too much">();
   useEffect(() => {
-    // To lay out a value of a megabyte takes as long as a difference.
+    // Pretty-printing a value of a megabyte takes as long as the diff.
     const steps = [before, after, () => setParts(diffLines(before(), after(), { timeout: DIFF_MS }) ?? "too much")];
     let timer: ReturnType<typeof setTimeout>;
     const next = (): void => {
@@ -42,13 +42,13 @@ const More = ({ of: { length } }: { readonly of: readonly unknown[] }) =>
 interface DifferenceProps {
   readonly before: () => string;
   readonly after: () => string;
-  /** The difference is computed again when one of these changes. */
+  /** The diff is recomputed when one of these changes. */
   readonly inputs: readonly unknown[];
-  /** What to say if the texts are equal. */
+  /** The message to show if the texts are equal. */
   readonly same: string;
 }
 
-/** The lines that have changed, one below the other. */
+/** The changed lines, as a unified diff. */
 export function Difference({ before, after, inputs, same }: DifferenceProps) {
   const parts = useParts(before, after, ...inputs);
   if (parts === undefined) return null;
@@ -67,7 +67,7 @@ export function Difference({ before, after, inputs, same }: DifferenceProps) {
   );
 }
 
-/** Two texts side by side. Lines that both have are in both columns. */
+/** Two texts side by side. Common lines appear in both columns. */
 export function SideBySide({ theirs, yours }: { readonly theirs: string; readonly yours: string }) {
   const parts = useParts(
     () => theirs,

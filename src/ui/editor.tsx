@@ -1,4 +1,4 @@
-/** The editor for a value. It overwrites a change by somebody else only if the user agrees. */
+/** The value editor. It overwrites a concurrent change only if the user confirms. */
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { SideBySide } from "./diff.tsx";
@@ -6,20 +6,20 @@ import { type Gap, gapOf, isJson, layOut, mistakeIn, onOneLine } from "./json.ts
 import { useSession } from "./session.tsx";
 import { readable, toAddress } from "./text.ts";
 
-/** Browsers lay out all lines of a text field at once. With a longer text, they would stop answering for a while. */
+/** Browsers lay out all lines of a text area at once. A longer text would freeze them for a while. */
 const FIELD_MAX = 131_072;
 
 export interface ValueDraft {
   readonly text: string;
-  /** The revision of the value that the user saw when the edit began, or after the last conflict. 0: there was none. */
+  /** The mod revision that the user saw when the edit began, or after the last conflict. 0 if the key did not exist. */
   readonly seen: number;
   /** The text when the edit began. */
   readonly before: string;
-  /** How to write the JSON again. Undefined: as it is in the editor. */
+  /** How to put the JSON back on one line when saving. Undefined: save it as it is in the editor. */
   readonly gap: Gap | undefined;
   /**
-   * The line ends of the stored value. A text field turns them all into `\n`, so the editor restores them when it
-   * saves. `undefined` if the text field cannot hold the value, so that it is edited as a file.
+   * The line endings of the stored value. A text area normalizes them to `\n`, so the editor restores them when it
+   * saves. `undefined` if the text area cannot hold the value, which is then edited as a file.
    */
   readonly lineEnd: "\n" | "\r\n" | undefined;
 }
@@ -40,33 +40,30 @@ export function draftOf(seen: StoredKeyValue | undefined): ValueDraft {
 const writtenAs = ({ text, gap, lineEnd }: ValueDraft, isValid: boolean): string =>
   gap !== undefined && isValid ? onOneLine(text, gap) : text.replaceAll("\n", lineEnd!);
 
-/**
- * What somebody has written and not saved, by the addresses of the keys. It stays while the page shows another key or
- * part, and when the page is loaded again.
- */
+/** Unsaved edits, by the address of their key. They survive navigation to another key or view, and a reload. */
 const drafts = new Map<string, ValueDraft>();
 const STORED = "drafts";
 try {
   for (const [key, draft] of JSON.parse(sessionStorage.getItem(STORED) ?? "[]")) drafts.set(key, draft);
   sessionStorage.removeItem(STORED);
 } catch {
-  // The browser keeps nothing for this page.
+  // Session storage is unavailable.
 }
 addEventListener("beforeunload", (event) => {
-  // The browser forgets the text if this tab is closed.
+  // Closing the tab would lose the drafts.
   if (drafts.size > 0) event.preventDefault();
 });
 addEventListener("pagehide", () => {
   try {
-    // Also without drafts: the browser may bring this page back later, and then older ones would still be there.
+    // Store an empty list too: the browser may restore this document later, and older drafts would then reappear.
     sessionStorage.setItem(STORED, JSON.stringify([...drafts]));
   } catch {
-    // There is no room, or the browser keeps nothing.
+    // Session storage is full or unavailable.
   }
 });
 export const forgetDrafts = (): void => drafts.clear();
 
-/** The draft of a key, which is kept until it is saved or given up. */
+/** The draft of a key, which is kept until it is saved or discarded. */
 export function useDraft(address: string): readonly [ValueDraft | undefined, (draft: ValueDraft | undefined) => void] {
   const [draft, setDraft] = useState(drafts.get(address));
   const change = (next: ValueDraft | undefined): void => {
@@ -89,12 +86,12 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
   const { isOld } = useSession();
   const { text, seen, before, lineEnd } = draft;
   const [asks, setAsks] = useState(false);
-  /** What the chosen file holds, if the value is edited as a file. */
+  /** The content of the chosen file, if the value is edited as a file. */
   const [file, setFile] = useState<Uint8Array>();
   const field = useRef<HTMLTextAreaElement>(null);
   const hasMoved = seen !== (newest?.modRevision ?? 0);
   const theirs = hasMoved && newest !== undefined ? draftOf(newest) : undefined;
-  // A value may have a megabyte.
+  // Memoized, because a value may be a megabyte long.
   const isValid = useMemo(() => isJson(text), [text]);
   const wasValid = useMemo(() => isJson(before), [before]);
   const isBroken = wasValid && !isValid;
@@ -185,7 +182,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
 const holdsJson = (value: Uint8Array | undefined): boolean => value !== undefined && isJson(readable(value) ?? "");
 
 function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
-  // With this type, browsers never show the value as a page.
+  // With this type, browsers never render the value as a document.
   const url = useMemo(
     () => URL.createObjectURL(new Blob([value as Uint8Array<ArrayBuffer>], { type: "application/octet-stream" })),
     [value],
@@ -205,7 +202,7 @@ interface PlaceProps {
   readonly show: () => void;
 }
 
-/** The line with the mistake. */
+/** The line with the syntax error. */
 function Place({ text, at, wants, show }: PlaceProps) {
   const start = text.lastIndexOf("\n", at - 1) + 1;
   const line = text.slice(0, at).split("\n").length;

@@ -1,4 +1,4 @@
-/** A folder: deletes its keys, and puts back those that were deleted after an earlier revision. */
+/** The folder panel: deletes a folder's keys, and restores keys that were deleted after an earlier revision. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { compareBytes, EMPTY } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
@@ -9,20 +9,20 @@ import { Title } from "./key.tsx";
 import { Trouble, useFocus, useSession } from "./session.tsx";
 import { grouped, many, NO_KEY, toAddress } from "./text.ts";
 
-/** etcd takes at most 128 operations in a transaction, and 1.5 MiB. */
+/** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
 const KEYS_AT_ONCE = 100;
 const BYTES_AT_ONCE = 1 << 20;
 /** How many keys are counted or deleted at once. */
 const GROUP_MAX = 1_000;
-/** A member refuses reads while more than 16 MiB of answers are on their way. Ten values of 1.5 MiB fit. */
+/** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
 const READS_AT_ONCE = 10;
 
-/** Keys that were on a lease are not put back, because without their lease they would stay for ever. */
+/** Leased keys are not restored, because without their lease they would never expire. */
 const NOTHING = { looked: 0, gone: 0, leased: 0 };
 
 interface FolderProps {
   readonly name: Uint8Array;
-  /** Hears the revision of each change that is made here. */
+  /** Called with the revision of each change that is made here. */
   readonly changed: (revision: number) => void;
 }
 
@@ -31,14 +31,14 @@ interface Work extends FolderProps {
   readonly signal: AbortSignal;
 }
 
-/** The keys after one and up to another one. Without these two, it is the whole folder. */
+/** The keys after `after`, up to and including `last`. Without these two, the whole folder. */
 interface Part {
   readonly after?: Uint8Array;
   readonly last?: Uint8Array;
   readonly revision?: number;
 }
 
-/** Reads the names of keys in groups. */
+/** Reads the keys, without values, in batches. */
 async function* groups({ client, name, signal }: Work, limit: number, { after = EMPTY, last, revision }: Part = {}) {
   for (let more = true; more; ) {
     const level = await client.level(name, { separator: NO_KEY, after, limit, revision, signal });
@@ -50,7 +50,7 @@ async function* groups({ client, name, signal }: Work, limit: number, { after = 
   }
 }
 
-/** Reads the names that a part had, and finds those that do not exist now. */
+/** Reads the keys that a range had, and finds those that no longer exist. */
 async function* goneOf(work: Work, part: Part) {
   const find = (key: Uint8Array) => op.get(key, { countOnly: true });
   for await (const { keys } of groups(work, KEYS_AT_ONCE, part)) {
@@ -60,7 +60,7 @@ async function* goneOf(work: Work, part: Part) {
   }
 }
 
-/** The keys that were on no lease. */
+/** The keys that had no lease. */
 async function unleased({ client, signal }: Work, keys: readonly Uint8Array[], revision?: number, keysOnly = false) {
   const found: StoredKeyValue[] = [];
   for (let i = 0; i < keys.length; i += READS_AT_ONCE) {
@@ -70,7 +70,7 @@ async function unleased({ client, signal }: Work, keys: readonly Uint8Array[], r
   return found;
 }
 
-/** The bytes that a key takes in a transaction. Its name is there twice: in the condition and in the put. */
+/** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
 const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
 
 /** Writes only keys that still do not exist. */
@@ -92,7 +92,7 @@ async function putBack({ client, signal, changed }: Work, kvs: readonly StoredKe
   return count;
 }
 
-/** Puts back what is gone. Tells how many keys are back so far, and returns their number. */
+/** Restores the deleted keys. Reports the count so far, and returns the total. */
 async function restore(work: Work, parts: readonly Part[], tell: (count: number) => void): Promise<number> {
   let count = 0;
   for (const part of parts) {
@@ -106,7 +106,7 @@ async function restore(work: Work, parts: readonly Part[], tell: (count: number)
 
 const areBack = (count: number): string => `${many(count, "key")} ${count === 1 ? "is" : "are"} back`;
 
-/** What the work in a folder needs. The work ends when the folder leaves the page. */
+/** The context for folder operations. They are cancelled when the component unmounts. */
 function useWork(folder: FolderProps, failed: () => void) {
   const { client } = useSession();
   const [error, setError] = useState<Error>();
@@ -124,15 +124,18 @@ function useWork(folder: FolderProps, failed: () => void) {
     }
   };
   const place = useRef<HTMLDivElement>(null);
-  // Who presses Enter twice deletes nothing.
+  // Focus a harmless button, so that pressing Enter twice deletes nothing.
   useFocus(place, "button:not(.danger)");
   return { error, run, place, work: { ...folder, client, signal } };
 }
 
-/** What was deleted, by folder, with the revisions before. So "Undo" is still there when somebody comes back. */
+/**
+ * The deleted ranges by folder, with the revisions before the deletion. So "Undo" is still offered when the user comes
+ * back.
+ */
 export const deletions = new Map<string, { readonly count: number; readonly parts: readonly Part[] }>();
 
-/** A folder as it is now. */
+/** A folder at the current revision. */
 export function Folder({ name, changed }: FolderProps) {
   const { mayWrite } = useSession();
   const folder = toAddress(name);
@@ -141,7 +144,7 @@ export function Folder({ name, changed }: FolderProps) {
   const [step, setStep] = useState<"idle" | "counts" | "asks" | "deletes" | "done" | "writes">(
     before ? "done" : "idle",
   );
-  /** How many of the deleted keys are back. */
+  /** How many of the deleted keys were restored. */
   const [back, setBack] = useState<number>();
   const { error, run, place, work } = useWork({ name, changed }, () =>
     setStep(deletions.has(folder) ? "done" : "idle"),
@@ -154,7 +157,7 @@ export function Folder({ name, changed }: FolderProps) {
       setBack(undefined);
       let done = 0;
       setCount(done);
-      // A member applies each deletion at once, so the groups must be small.
+      // A member applies each delete without yielding, so the batches must be small.
       for await (const { after, keys } of groups(work, GROUP_MAX)) {
         if (deletes) {
           const last = keys.at(-1)!;
@@ -223,7 +226,7 @@ export function Folder({ name, changed }: FolderProps) {
 
 interface PastFolderProps extends FolderProps {
   readonly revision: number;
-  /** Hears what was put back. */
+  /** Called with a message that says what was restored. */
   readonly restored: (what: string) => void;
 }
 
@@ -231,10 +234,10 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
   const { mayWrite } = useSession();
   const [found, setFound] = useState<typeof NOTHING>();
   const [step, setStep] = useState<"idle" | "looks" | "found" | "writes">("idle");
-  /** How many keys were put back since the last search. */
+  /** How many keys were restored since the last search. */
   const [back, setBack] = useState<number>();
   const { error, run, place, work } = useWork({ name, changed }, () => {
-    // Some keys may be back already.
+    // Some keys may have been restored already.
     setFound(undefined);
     setStep("idle");
   });

@@ -1,9 +1,9 @@
-/** What is wrong, the worst first, with a command that helps. */
+/** The list of health issues, the most severe first, each with a command that helps. */
 import { useRef, useState } from "preact/hooks";
 import type { Finding } from "../health/checks.ts";
 import { useSession } from "./session.tsx";
 
-/** If several members have the same problem, it is shown once, with their names. */
+/** An issue that several members have is shown once, with their names. */
 export function Findings({ found }: { readonly found: readonly Finding[] }) {
   const { isEtcd } = useSession();
   const groups = [...new Set(found.map(({ id }) => id))].map((id) => found.filter((each) => each.id === id));
@@ -16,7 +16,7 @@ export function Findings({ found }: { readonly found: readonly Finding[] }) {
             <span class="soft"> The same is true of {others.map(({ member }) => member).join(" and ")}.</span>
           )}
           <p class="soft">{first!.action}</p>
-          {/* The commands are for members of quorate. */}
+          {/* The commands apply only to quorate members. */}
           {[...new Set(isEtcd ? [] : [first!, ...others].map(({ command }) => command))].map((command) => (
             <Command
               key={command}
@@ -33,7 +33,7 @@ export function Findings({ found }: { readonly found: readonly Finding[] }) {
   );
 }
 
-/** Begins the text with a capital letter, but does not change the name of a member. */
+/** Capitalizes the text, unless it begins with a member's name. */
 export const sentence = ({ text, member }: Finding): string =>
   `${member !== undefined && text.startsWith(member) ? text : text[0]!.toUpperCase() + text.slice(1)}.`;
 
@@ -41,7 +41,7 @@ export function Command({ text, on = "" }: { readonly text: string; readonly on?
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
   const copy = (): void => {
-    // Browsers offer `navigator.clipboard` only to pages that came over HTTPS or from this machine.
+    // Browsers offer `navigator.clipboard` only in secure contexts (HTTPS or localhost).
     getSelection()?.selectAllChildren(code.current!);
     setCopied(document.execCommand("copy"));
   };

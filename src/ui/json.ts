@@ -1,8 +1,11 @@
-/** JSON as text. Numbers, names and their order stay as they are stored: `JSON.parse` would round large numbers, and change `1.10` to `1.1`. */
+/**
+ * JSON formatting on the text itself. Numbers, names and their order stay as they are stored: `JSON.parse` would round
+ * large numbers, and change `1.10` to `1.1`.
+ */
 
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
 
-/** Texts, numbers and words are JSON too, but nobody thinks of them so. */
+/** True only for objects and arrays. Scalars are valid JSON too, but users do not think of them that way. */
 export function isJson(text: string): boolean {
   try {
     return /^\s*[[{]/.test(text) && JSON.parse(text) !== undefined;
@@ -11,9 +14,7 @@ export function isJson(text: string): boolean {
   }
 }
 
-/**
- * Lays valid JSON out on several lines. If `hide` returns a text for a field or for a value, the page shows that text instead.
- */
+/** Pretty-prints valid JSON. If `hide` returns a text for a field or for a value, that text is shown instead. */
 export function layOut(
   text: string,
   hide: (token: string, isName: boolean) => string | undefined = () => undefined,
@@ -61,7 +62,7 @@ export function layOut(
   return lines.join("\n");
 }
 
-/** What stands between the parts of JSON that is stored on one line: after a comma, and after a colon. */
+/** The whitespace after each comma and colon, in JSON that is stored on one line. */
 const GAPS = ["", " "] as const;
 export type Gap = (typeof GAPS)[number];
 
@@ -72,7 +73,10 @@ export function onOneLine(text: string, gap: Gap): string {
   return spaced.join("");
 }
 
-/** How a program has written this JSON on one line. Undefined if it has more lines, or is written in another way. */
+/**
+ * The spacing with which an application wrote this JSON on one line. Undefined if it has several lines, or another
+ * style.
+ */
 export const gapOf = (text: string): Gap | undefined =>
   text.includes("\n") ? undefined : GAPS.find((gap) => onOneLine(text, gap) === text);
 
@@ -84,9 +88,9 @@ export interface Mistake {
 const PART =
   /\s*(?:("(?:[^"\\\p{Cc}]|\\(?:["\\/bfnrt]|u[\da-fA-F]{4}))*")|(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.])|([[\]{},:]))/uy;
 
-/** Finds the first place where a text is no JSON. Browsers name this place in different ways, and some do not. */
+/** Finds the first syntax error. Browsers report its position in different ways, and some not at all. */
 export function mistakeIn(text: string): Mistake | undefined {
-  /** The brackets that are open, as their ends. */
+  /** A stack of the closing brackets that are still expected. */
   const open: string[] = [];
   let wants = "a value";
   let isFirst = false;
@@ -112,7 +116,7 @@ export function mistakeIn(text: string): Mistake | undefined {
       if (sign !== "" && sign === end && text[at - 1] === ",") return { at: at - 1, wants: "no comma" };
       const next = at + text.slice(at).search(/\S|$/);
       if (wants === "the end" && next === text.length) return undefined;
-      // A missing comma or colon belongs to the line before.
+      // A missing comma or colon is reported on the previous line.
       const isBefore = /^a co/.test(wants) && text.slice(at, next).includes("\n");
       return { at: isBefore ? at : next, wants: wants === "a comma" ? `a comma or ${end}` : wants };
     }

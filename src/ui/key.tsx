@@ -1,4 +1,4 @@
-/** One key: its value and its history. */
+/** The key panel: a key's value and its history. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
@@ -13,14 +13,14 @@ import { type Moment, timeOf } from "./revision-times.ts";
 import { persist, Trouble, useFocus, useSession } from "./session.tsx";
 import { BYTES_MAX, bytes, grouped, hex, keyName, many, readable, shown, toAddress } from "./text.ts";
 
-/** The page reads and draws this many versions at first, and this many more at each click. */
+/** The view loads and renders this many versions at first, and this many more per click. */
 const VERSIONS_AT_ONCE = 10;
-/** While the page follows a key, it remembers this many versions. */
+/** While the view watches a key, it keeps at most this many versions. */
 const VERSIONS_MAX = 100;
-/** The page shows at most this much of a text. */
+/** The view shows at most this many characters of a value. */
 const LETTERS_MAX = 65_536;
 
-/** For a shell. */
+/** Quotes a word for a shell. */
 const quoted = (word: string): string => (/^[\w./:@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 interface KeyDetails {
@@ -34,12 +34,12 @@ interface KeyDetails {
 
 interface Reading {
   readonly isEtcd: boolean;
-  /** The member has no leader, so it can only say what it has itself. */
+  /** The member has no leader, so only serializable reads work. */
   readonly serializable: boolean;
   readonly signal: AbortSignal;
 }
 
-/** Reads the key and the newest part of its history, and then follows the key. */
+/** Reads the key and its recent history, and then watches the key. */
 async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (known: KeyDetails) => void) {
   const { isEtcd, serializable, signal } = reading;
   const { header, kvs } = await client.get(key, { serializable, signal });
@@ -52,7 +52,7 @@ async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (
   };
   tell({ kv, history, more });
   let startRevision = 1;
-  // A watch that begins in the past reads all versions of the key, and with an etcd all changes of all keys.
+  // A watch from a past revision reads all versions of the key, and on a real etcd all changes of all keys.
   if (isEtcd || (kv?.version ?? 0) > VERSIONS_AT_ONCE) {
     await more(kv);
     startRevision = header.revision + 1;
@@ -84,7 +84,10 @@ async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (
   }
 }
 
-/** The last deletion of a key, up to `last`. The member sends none of the values that the key had before. */
+/**
+ * The last deletion of a key, up to revision `last`. The watch filters out puts, so the member does not send all
+ * earlier versions.
+ */
 async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: Reading) {
   let deletion: WatchEvent | undefined;
   for (let startRevision = 1; ; ) {
@@ -129,8 +132,8 @@ async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { 
 }
 
 /**
- * Writes the value, or deletes the key if `value` is `undefined`. Returns the revision, or `undefined` if the key has
- * changed since `seen`.
+ * Compare-and-swap: writes the value, or deletes the key if `value` is `undefined`. Returns the revision, or
+ * `undefined` if the key has changed since `seen`.
  */
 async function save(client: Client, key: Uint8Array, seen: number, value: Uint8Array | string | undefined) {
   const change = value === undefined ? op.delete(key) : op.put(key, value, seen === 0 ? {} : { ignoreLease: true });
@@ -146,9 +149,9 @@ interface KeyViewProps {
   readonly name: Uint8Array;
   readonly past: number | undefined;
   readonly revisions: Revisions | undefined;
-  /** Hears the revision of each change that is made here. */
+  /** Called with the revision of each change that is made here. */
   readonly changed: (revision: number) => void;
-  /** Hears what was put back while the page shows the past. */
+  /** Called with a message when a value is restored from a past revision. */
   readonly restored: (what: string) => void;
 }
 
@@ -158,7 +161,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   const [known, setKnown] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
-  /** The page cannot read the key. It goes on trying. */
+  /** The error from reading the key. The view keeps retrying. */
   const [trouble, setTrouble] = useState<Error>();
   const [isWriting, setWriting] = useState(false);
   const [asksDelete, setAsksDelete] = useState(false);
@@ -194,7 +197,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   const kv = past === undefined ? newest : old?.kv;
   const mayEdit = mayWrite(key);
   const write = async (value: Uint8Array | string | undefined, seen = newest?.modRevision ?? 0): Promise<boolean> => {
-    // Over a slow line, people click twice.
+    // On a slow connection, users click twice.
     if (isWriting) return false;
     setWriting(true);
     setError(undefined);

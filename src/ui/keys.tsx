@@ -1,4 +1,4 @@
-/** The part "Keys": a tree, which asks the member for one level at a time, and beside it the chosen key. */
+/** The "Keys" view: a tree that loads the children of one folder at a time, and beside it the selected key. */
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
@@ -16,32 +16,33 @@ type LevelOptions = NonNullable<Parameters<Client["level"]>[1]>;
 
 const SCREEN = 200;
 
-/** The height of each row in pixels. The tree uses it to find the rows in sight, and draws only these. */
+/** The height of each row in pixels. The tree is virtualized: it renders only the visible rows. */
 const ROW_HEIGHT = 27;
-/** The tree also draws this many rows above and below, for people who scroll fast. */
+/** The tree also renders this many rows above and below the viewport, for fast scrolling. */
 const SPARE_ROWS = 10;
 
 interface KeyRow {
   readonly key: Uint8Array;
   readonly depth: number;
   readonly kind: "folder" | "key" | "more";
-  /** How many bytes at the beginning of the key this row leaves out, because the row of its folder shows them. */
+  /** How many leading bytes of the key this row omits, because the row of its folder shows them. */
   readonly hidden: number;
   readonly count: number;
   /**
-   * Its place among its neighbours, from 1, and their number. Screen readers need both, because not all rows are drawn.
+   * The row's position among its siblings, from 1, and their number. Screen readers need both, because not all rows are
+   * rendered.
    */
   readonly place: number;
   readonly places: number;
 }
 
-/** The address of a folder or key is also its name in maps and in the document. */
+/** The address of a folder or key is also its id in maps and in the DOM. */
 const name = toAddress;
 
 /** The open folders, with how many entries each shows. */
 type OpenFolders = ReadonlyMap<string, number>;
 
-/** Reads `count` entries. The member returns at most 1,000 in one answer. */
+/** Reads `count` entries. The member returns at most 1,000 per response. */
 async function readLevel(client: Client, folder: Uint8Array, count: number, options: LevelOptions): Promise<Level> {
   let level = await client.level(folder, { limit: count, ...options });
   const entries = [...level.entries];
@@ -53,7 +54,7 @@ async function readLevel(client: Client, folder: Uint8Array, count: number, opti
   return { ...level, entries };
 }
 
-/** Reads the levels of all open folders. */
+/** Reads the children of all open folders. */
 async function readTree(client: Client, root: string, open: OpenFolders, options: LevelOptions) {
   const levels = new Map<string, Level>();
   const read = async (folder: string): Promise<void> => {
@@ -92,7 +93,7 @@ function labelOf({ key, kind, hidden }: KeyRow): string {
   return kind === "more" ? "Show more" : keyName(key.subarray(hidden)) || "(no name)";
 }
 
-/** The folders above a key or a folder. They are open if the address of the page names it. */
+/** The ancestor folders of a key or folder. They are expanded if the URL names it. */
 function parentsOf(address: string): OpenFolders {
   const slashes = [...address.replace(/[^/]*\/\*$/, "").matchAll(/\//g)];
   return new Map(slashes.map(({ index }) => [address.slice(0, index + 1), SCREEN]));
@@ -101,15 +102,15 @@ function parentsOf(address: string): OpenFolders {
 export function Keys({ address }: { readonly address: string }) {
   const session = useSession();
   const { revisions: known, error } = useRevisions();
-  /** The newest change that was made here. The page shows it at once. */
+  /** The revision of the latest change that was made here. The view shows it at once. */
   const [own, changed] = useState(0);
   const revisions = useMemo(() => known && { ...known, last: Math.max(known.last, own) }, [known, own]);
   const [at, setAt] = useChoice("at");
-  /** Where somebody drags the slider. */
+  /** The slider's position while the user drags it. */
   const [dragged, setDragged] = useState<number>();
   const chosen = dragged ?? (Number(at) || undefined);
   const past = chosen === revisions?.last ? undefined : chosen;
-  /** What was put back last. Then the page shows the store as it is now. */
+  /** The message about the last restore. After a restore, the view returns to the current revision. */
   const [news, setNews] = useState("");
   useEffect(() => setNews(""), [address]);
   const choose = (to: number | undefined, what = ""): void => {
@@ -158,13 +159,13 @@ function Tree({ address, past, revisions }: TreeProps) {
   const [part, setPart] = useChoice("find");
   const root = name(encodeUtf8(part));
   const [open, setOpen] = useState<OpenFolders>(() => parentsOf(address));
-  // The address may have changed through a link or the search. Then open the folders above the key.
+  // The address may have changed through a link or the search. Then expand the key's ancestors.
   useEffect(() => setOpen((before) => new Map([...parentsOf(address), ...before])), [address]);
   const [at, setAt] = useState(0);
   const tree = useRef<HTMLUListElement>(null);
   const newest = revisions?.last;
   const revision = past ?? newest;
-  // The tree is read again only when something has changed.
+  // The tree is reloaded only when something has changed.
   const { answer, error } = useAnswer(
     async (_, signal) =>
       revision === undefined
@@ -219,7 +220,7 @@ function Tree({ address, past, revisions }: TreeProps) {
     };
     const move = isLetter ? toNext : moves[event.key];
     if (move === undefined) return;
-    // Outside the tree, letters are shortcuts of the page.
+    // Outside the tree, letters are global keyboard shortcuts.
     if (isLetter) event.stopPropagation();
     event.preventDefault();
     move();
@@ -257,7 +258,7 @@ function Tree({ address, past, revisions }: TreeProps) {
       />
       <Trouble error={error} />
       {mayWrite() && past === undefined && <NewKey folder={address.replace(/[^/]*$/, "")} />}
-      {/* The arrows move within the tree, so only the tree itself takes the focus. */}
+      {/* The arrow keys move within the tree, so only the tree itself takes the focus. */}
       <ul
         class="tree"
         role="tree"
@@ -325,7 +326,7 @@ function progressOf(found: Found | undefined): string {
     : `These are the first ${keys.length}. Type more to find others.`;
 }
 
-/** Leads to a key that does not exist yet. There one can create it. */
+/** Navigates to a key that does not exist yet, where the user can create it. */
 function NewKey({ folder }: { readonly folder: string }) {
   const [name, setName] = useState<string>();
   const place = useRef<HTMLFormElement>(null);
@@ -358,7 +359,7 @@ function NewKey({ folder }: { readonly folder: string }) {
 }
 
 interface PastProps {
-  /** The chosen key or folder. */
+  /** The selected key or folder. */
   readonly name: string;
   readonly revision: number | undefined;
   readonly revisions: Revisions | undefined;
@@ -367,14 +368,14 @@ interface PastProps {
   readonly choose: (revision: number | undefined) => void;
 }
 
-/** Chooses the revision at which the page shows the store, by a slider or by the time of day. */
+/** Selects the revision at which the view shows the store, by a slider or by the time of day. */
 function Past({ name, revision, revisions, news, drag, choose }: PastProps) {
   const { first, last, moments } = revisions ?? { first: 1, last: 1, moments: [] };
   const at = revision ?? last;
   const limited = (to: number): number | undefined => (to >= last ? undefined : Math.max(first, to));
   const place = useRef<HTMLDivElement>(null);
   useFocus(place, "input");
-  // The button that has put something back is gone. On a narrow screen, this also brings the news into sight.
+  // The restore button is gone, so move the focus. On a narrow screen, this also scrolls the message into view.
   useEffect(() => void (news !== "" && place.current!.querySelector("input")!.focus()), [news]);
   return (
     <div class="time" ref={place}>

@@ -1,4 +1,4 @@
-/** Who holds each lock or leads each election, who waits, and how long their leases last. */
+/** The "Locks" view: the holder of each lock, the leader of each election, their waiters, and the TTLs of leases. */
 import { useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
@@ -8,9 +8,9 @@ import { type PageSession, Trouble, useAnswer, useSession } from "./session.tsx"
 import { duration, grouped, keyName, many, short, shown, toAddress } from "./text.ts";
 
 const REFRESH_MS = 5_000;
-/** With an etcd server, the page sends a request for each lease. */
+/** Longer for a real etcd, where the view sends one request per lease. */
 const ETCD_REFRESH_MS = 10_000;
-/** While the member knows no leader, it answers only at the end of this time. */
+/** While the member knows no leader, it responds only when this timeout expires. */
 const LEADERLESS_MS = 1_000;
 const QUEUES_MAX = 50;
 const LEASES_MAX = 50;
@@ -28,23 +28,23 @@ interface Queue {
    * The create revision of the holder's key. It is the fencing token: it is higher than that of every earlier holder.
    */
   readonly token: number;
-  /** The revision at which the holder got the lock, if the store still knows it. */
+  /** The revision at which the holder acquired the lock, unless that history is compacted. */
   readonly since: number | undefined;
   readonly places: readonly QueuedSession[];
   readonly count: number;
 }
 
-/** A session waits in a queue with a key of its own. The key ends in the id of the session's lease. */
+/** Each session waits in a queue with its own key. The key ends in the id of the session's lease. */
 const suffix = (lease: bigint): string => `/${BigInt.asUintN(64, lease).toString(16)}`;
 
-/** A user may see its own place in a queue without the right to read the whole queue. */
+/** A user may see its own key in a queue without permission to read the whole queue. */
 function unlessRefused(error: unknown): undefined {
   if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
 }
 
 /**
- * Since which revision a session has the lock: since it asked, or since the last session before it has left. The
- * history of an etcd is too slow for this question.
+ * The revision since which a session holds the lock: when it joined the queue, or when its last predecessor left. A
+ * real etcd's history is too slow for this query.
  */
 async function heldSince(client: Client, name: Uint8Array, token: number, signal: AbortSignal) {
   const options = { prefix: true, noPut: true, prevKv: true, onlyReadable: true } as const;
@@ -63,7 +63,7 @@ async function heldSince(client: Client, name: Uint8Array, token: number, signal
   return undefined;
 }
 
-/** `known` has the queues of the last answer. */
+/** `known` has the queues of the last response. */
 async function read(client: Client, { isEtcd, leader }: PageSession, known: readonly Queue[], signal: AbortSignal) {
   const timeoutMs = leader === undefined && !isEtcd ? LEADERLESS_MS : REFRESH_MS;
   const { header, leases, more } = await client.lease.details({ by: "end", signal, timeoutMs });

@@ -1,4 +1,6 @@
-/** The page that each member serves at `/ui/`. Its address names the visible part and the key, after `#`. */
+/**
+ * The entry point of the web UI, which each member serves at `/ui/`. The URL fragment names the current view and key.
+ */
 import { render } from "preact";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
 import { encodeUtf8 } from "../base/bytes.ts";
@@ -44,14 +46,14 @@ const KEYS: readonly (readonly [string, string])[] = [
   ["?", "this list"],
 ];
 
-/** The page has the theme of the system until the user chooses one here. */
+/** The web UI follows the system theme until the user chooses one here. */
 function toggleTheme(): void {
   const isDark = document.documentElement.dataset.theme === "dark";
   document.documentElement.dataset.theme = isDark ? "light" : "dark";
   try {
     localStorage.setItem("theme", isDark ? "light" : "dark");
   } catch {
-    // The browser keeps nothing for this page.
+    // Local storage is unavailable.
   }
 }
 
@@ -62,25 +64,27 @@ function App() {
   const [client, setClient] = useState<Client>();
   const [served, setServed] = useState<Served>();
   const { mode } = served ?? UNKNOWN;
-  /** How often the cluster has begun again while this page was open. */
+  /** How often the cluster was replaced by a new one while the web UI was open. */
   const [beginnings, setBeginnings] = useState(0);
   const [login, setLogin] = useState<readonly [string, string]>();
   const [asksLogin, setAsksLogin] = useState(false);
-  /** This page has shown the cluster. If it must log in again, its parts stay, with what somebody writes there. */
+  /**
+   * The web UI has shown the cluster. If the user must log in again, the views stay mounted, with their unsaved edits.
+   */
   const [wasLetIn, setWasLetIn] = useState(false);
   const [error, setError] = useState<Error>();
   const [isHushed, setHushed] = useState(false);
   const [leader, setLeader] = useState<string>();
-  /** Since when the page has no connection. */
+  /** When the connection was lost. */
   const [cutAt, setCutAt] = useState<number>();
-  /** The members, and which of them has sent this page. */
+  /** The members, and which of them served the web UI. */
   const [members, setMembers] = useState<readonly Member[]>([]);
   const [own, setOwn] = useState<MemberId>();
-  /** What the user may write. */
+  /** The key ranges that the user may write. */
   const [rights, setRights] = useState<readonly Span[]>([]);
-  /** The release of the member that has sent this page. */
+  /** The version of the member that served the web UI. */
   const release = useRef<string | undefined>(undefined);
-  /** Why this page must be loaded again. */
+  /** Why the web UI must be reloaded. */
   const [stale, setStale] = useState<string>();
   const find = useRef<HTMLInputElement>(null);
   const help = useRef<HTMLDialogElement>(null);
@@ -93,13 +97,13 @@ function App() {
       if (event.kind === "leader") setLeader(event.leader);
       if (event.kind === "connected") setCutAt(undefined);
       if (event.kind === "disconnected") setCutAt(Date.now());
-      // The client stays with the old cluster, so the page needs a new one.
+      // A client is pinned to its cluster, so create a new client.
       if (event.kind === "call" && StoreError.is(event.error, "CLUSTER_MISMATCH")) setBeginnings(beginnings + 1);
     };
     const start = async (): Promise<void> => {
       opened = await open(tell, ...(login ?? []));
       if (over.signal.aborted) return opened.close();
-      // Show the parts now, so that they send their requests while the next request is under way.
+      // Render the views now, so that their requests run concurrently with the next request.
       setClient(opened);
       await persist(() => enter(opened!), over.signal, setError);
     };
@@ -114,18 +118,18 @@ function App() {
       } catch (reason) {
         if (!StoreError.is(reason, "UNAUTHENTICATED") && !StoreError.is(reason, "PERMISSION_DENIED")) throw reason;
         setAsksLogin(true);
-        // The form says why it is there. An error would only tell of a wrong name or password.
+        // The form explains itself. Show an error only after a wrong name or password.
         if (login !== undefined) setError(reason);
       }
     };
     void start();
     return () => {
       over.abort();
-      // Until there is a new client, the parts stay on the page with this one. So no text that somebody writes is lost.
+      // The views keep this client until there is a new one, so no unsaved edit is lost.
       void opened?.close();
     };
   }, [isSeen, login, beginnings]);
-  // Between two connections, the member may get a new release, and the login at a proxy may end.
+  // Between two connections, the member may be upgraded, and the login at a proxy may expire.
   useEffect(() => {
     const look = async (): Promise<void> => {
       const now = await servedAs();
@@ -134,7 +138,7 @@ function App() {
       else if (now.version !== release.current) setStale("The member runs another release than this page.");
       else setServed(now);
     };
-    // If nobody answers, the client goes on trying.
+    // If the server does not respond, the client keeps retrying.
     look().catch(() => setServed((was) => was ?? UNKNOWN));
   }, [isSeen, cutAt]);
 
@@ -171,7 +175,7 @@ function App() {
   }, [onKeyDown]);
   const go = (event: Event): void => {
     event.preventDefault();
-    // A key that was copied out of a terminal may have spaces at its ends.
+    // A key that was copied from a terminal may have leading or trailing spaces.
     const text = find.current!.value.trim();
     if (text !== "") location.hash = `#/keys/${toAddress(encodeUtf8(text))}`;
   };
@@ -282,7 +286,7 @@ function App() {
   );
 }
 
-/** The login is only in the memory of this page, so a new page has none. */
+/** The credentials are only in memory, so a reload discards them. */
 function logOut(): void {
   forgetDrafts();
   location.reload();
@@ -324,7 +328,7 @@ function Login({ tell }: { readonly tell: (login: readonly [string, string]) => 
   );
 }
 
-/** index.html has the same drawing, because the browser paints its header before it runs this script. */
+/** The logo. index.html has the same drawing, because the browser paints the header before it runs this script. */
 function Mark() {
   return (
     <svg viewBox="0 0 20 20" aria-hidden="true">

@@ -1,4 +1,4 @@
-/** The revisions that the store has, and their times. */
+/** The range of revisions that the store has, and their times. */
 import { useMemo, useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
@@ -14,14 +14,14 @@ export interface Revisions {
   /** The oldest revision that the store still has. */
   readonly first: number;
   readonly last: number;
-  /** The member has no leader. It may lack newer revisions, and nobody can write. */
+  /** The member has no leader. It may lack newer revisions, and writes are unavailable. */
   readonly isOld: boolean;
   readonly moments: readonly Moment[];
-  /** How people type `quorate` on the member's machine. */
+  /** The command that runs `quorate` on the member's host. */
   readonly ownCommand: string | undefined;
 }
 
-/** What the page's own member has now. */
+/** The current stats of the member that serves the web UI. */
 async function ownSample(client: Client, signal: AbortSignal) {
   const { header, result } = await client.request({ kind: "vitals", own: true }, { signal });
   const { now, ownCommand } = named(result).find(({ member }) => member.id === header.memberId)!;
@@ -34,14 +34,14 @@ export async function ownRevisions(client: Client, isEtcd: boolean, signal: Abor
   return { first, last: revision, isOld: hasLeader === 0, moment: { time, revision }, ownCommand };
 }
 
-/** The oldest revision that an etcd still has. etcd tells it only to a watch that begins before it. */
+/** The oldest revision that a real etcd still has. etcd reports it only to a watch that starts before it. */
 async function firstOf(client: Client, last: number, signal: AbortSignal): Promise<number> {
   try {
-    // No key has this prefix, so the member finds the answer without reading keys.
+    // No key has this prefix, so the member responds without reading keys.
     await client.level(NO_KEY, { limit: 1, revision: 1, signal });
     return 1;
   } catch (error) {
-    // An etcd refuses this question to users who may not read all keys.
+    // A real etcd rejects this request for users who may not read all keys.
     if (StoreError.is(error, "PERMISSION_DENIED")) return 1;
     if (!StoreError.is(error, "COMPACTED")) throw error;
   }
@@ -53,11 +53,11 @@ async function firstOf(client: Client, last: number, signal: AbortSignal): Promi
   return last;
 }
 
-/** What the members remember of the last hour, and each `newest` that the page has seen. */
+/** The members' samples of the last hour, plus each `newest` that the web UI has seen. */
 export function useMoments(newest: Moment | undefined): readonly Moment[] {
   const seen = useRef<readonly Moment[]>([]);
   if (newest !== undefined) seen.current = joined(seen.current, [newest]);
-  // A member that was restarted has forgotten what was before, so take the one that remembers the most.
+  // A restarted member has lost its earlier samples, so take the member with the longest history.
   const { answer: past } = useAnswer(async (client, signal) => {
     const { members } = await client.vitals({ pastMs: HOUR_MS, signal });
     const begin = (samples: readonly Moment[]): number => samples[0]?.time ?? Infinity;
@@ -68,7 +68,7 @@ export function useMoments(newest: Moment | undefined): readonly Moment[] {
   return useMemo(() => joined(joined([], past ?? []), seen.current), [past, newest]);
 }
 
-/** Asks again every few seconds. */
+/** Polls every few seconds. */
 export function useRevisions(): { readonly revisions: Revisions | undefined; readonly error: Error | undefined } {
   const { isEtcd } = useSession();
   const { answer: now, error } = useAnswer((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
@@ -90,7 +90,7 @@ interface TimeFieldProps {
   readonly choose: (revision: number) => void;
 }
 
-/** Goes to a time of the last hour. */
+/** Jumps to a time within the last hour. */
 export function TimeField({ text, moments, choose }: TimeFieldProps) {
   if (moments.length === 0) return null;
   return (

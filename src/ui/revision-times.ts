@@ -1,20 +1,20 @@
 /**
- * When a revision was written. It has no time of its own, but the members remember for an hour which revision they had
- * when.
+ * Maps revisions to times. A revision has no timestamp, but the members keep an hour of samples of their current
+ * revision.
  */
 import { timeOfDay } from "./text.ts";
 
 const DAY_MS = 24 * 3_600_000;
-/** A member that was stopped has samples with a gap. A change in a longer gap has no known time. */
+/** The samples of a member that was stopped have a gap. A change within a longer gap has no known time. */
 const GAP_MS = 120_000;
 
 export interface Moment {
-  /** In milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly time: number;
   readonly revision: number;
 }
 
-/** Adds newer moments. While the revision stays the same, only the first and the last moment matter. */
+/** Appends newer samples. While the revision stays the same, only the first and the last sample matter. */
 export function joined(known: readonly Moment[], fresh: readonly Moment[]): Moment[] {
   const all = [...known];
   for (const { time, revision } of fresh) {
@@ -35,7 +35,7 @@ export function timeOf(moments: readonly Moment[], revision: number): string {
   return `${isKnown ? "about" : "before"} ${timeOfDay(time).slice(0, 5)}`;
 }
 
-/** The revision at this time of day, such as 15:10, or the first one that somebody remembers. */
+/** The revision at this time of day, such as 15:10, or else that of the oldest sample. */
 export function revisionAt(moments: readonly Moment[], clock: string): number | undefined {
   const [hours = 0, minutes = 0] = clock.split(":").map(Number);
   const today = new Date().setHours(hours, minutes, 0, 0);

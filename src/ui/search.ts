@@ -1,4 +1,7 @@
-/** Finds keys by any part of their name. The browser compares the names, and reads them in small pages, so that no member is busy for long. */
+/**
+ * Substring search in key names. The browser does the matching, and reads the keys in small pages, so that no member is
+ * busy for long.
+ */
 import { useEffect, useState } from "preact/hooks";
 import { EMPTY } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
@@ -6,12 +9,12 @@ import { useSession } from "./session.tsx";
 import { keyName, NO_KEY } from "./text.ts";
 
 const FOUND_MAX = 100;
-/** The search begins when nobody has typed for this long. */
+/** Debounce: the search begins after this long without typing. */
 const TYPING_MS = 250;
 
 export interface Found {
   readonly keys: readonly Uint8Array[];
-  /** How many names the page has compared. */
+  /** How many keys were scanned. */
   readonly looked: number;
   readonly state: "looks" | "done" | "full";
   readonly error?: Error;
@@ -32,7 +35,7 @@ async function find(
     const page = await client.level("", { separator: NO_KEY, after, revision, serializable: true, signal });
     for (const { key } of page.entries) {
       const name = keyName(key);
-      // The tree has the keys that begin with this.
+      // The tree already shows the keys with this prefix.
       if (name.toLowerCase().includes(wanted) && !name.startsWith(part)) keys.push(key);
     }
     looked += page.entries.length;
@@ -46,7 +49,7 @@ async function find(
   }
 }
 
-/** The keys that have `part` in their name, but do not begin with it. */
+/** The keys that contain `part`, but do not begin with it. */
 export function useSearch(part: string, revision: number | undefined): Found | undefined {
   const { client } = useSession();
   const [found, setFound] = useState<Found>();

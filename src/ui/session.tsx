@@ -1,4 +1,4 @@
-/** The page's connection to its member. It is open only while somebody can see the page. */
+/** The web UI's connection to its member. It is open only while the tab is visible. */
 import { createContext } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
@@ -8,41 +8,41 @@ import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { PageMode } from "../protocol/request-table.ts";
 
-/** When the tab has been hidden for this long, the page closes its connection. */
+/** When the tab has been hidden for this long, the web UI closes its connection. */
 const HIDDEN_MS = 30_000;
-/** How long a member may be silent before a ping. A page can wait longer than a program for a member that hangs. */
+/** How long a member may be silent before a ping. The web UI can wait longer than an application for a hung member. */
 const KEEP_ALIVE_MS = 10_000;
 /**
- * How long a call may take, and how long the member may seem silent. A value of 1 MB takes 20 seconds over a slow line,
- * and a browser says nothing before all of it is there.
+ * The timeout for requests and for keepalive pings. A value of 1 MB takes 20 seconds over a slow link, and a browser
+ * delivers nothing before the whole message has arrived.
  */
 const PATIENCE_MS = 60_000;
-/** The pause after an error, and while the tab is hidden. */
+/** The retry delay after an error, and the poll interval while the tab is hidden. */
 const RETRY_MS = 2_000;
 
-/** What the server tells this page in the headers of its answer. */
+/** What the server reports to the web UI in its response headers. */
 export interface Served {
   readonly mode: PageMode;
-  /** True if `quorate ui` shows a real etcd, which has fewer figures. */
+  /** True if `quorate ui` shows a real etcd, which has fewer stats. */
   readonly isEtcd: boolean;
   readonly version: string;
-  /** The user with whom `quorate ui` has logged in. */
+  /** The user that `quorate ui` has authenticated as. */
   readonly user: string | undefined;
 }
 
 export interface PageSession extends Served {
   readonly client: Client;
-  /** The leader that the page's own member knows. `undefined` if it knows none. */
+  /** The leader as known to the member that serves the web UI. `undefined` if it knows none. */
   readonly leader: string | undefined;
-  /** Since when the page has no connection, in milliseconds since 1970. What it shows may be old. */
+  /** When the connection was lost, as Unix time in milliseconds. The data shown may be stale. */
   readonly cutAt: number | undefined;
-  /** The member has no leader. What it has may be old, and nobody can write. */
+  /** The member has no leader. Its data may be stale, and writes are unavailable. */
   readonly isOld: boolean;
-  /** Whether the page may write this key, or this whole range. Without a key: whether it may write any. */
+  /** Whether the user may write this key, or this whole range. Without a key: whether the user may write any key. */
   readonly mayWrite: (key?: Uint8Array, rangeEnd?: Uint8Array) => boolean;
-  /** Hides all values, for a shared screen. */
+  /** Masks all values, for screen sharing. */
   readonly isHushed: boolean;
-  /** Shows the form for a name and a password. */
+  /** Shows the login form. */
   readonly askLogin: () => void;
 }
 
@@ -51,7 +51,7 @@ export const useSession = (): PageSession => useContext(SessionContext)!;
 
 const member = new URL("socket", location.href.replace(/[?#].*/, "")).href.replace(/^http/, "ws");
 
-/** Opens a client. `tell` hears at once of a new leader, and of lost connections. */
+/** Opens a client. `tell` is notified at once of leader changes and lost connections. */
 export const open = (tell: (event: ClientEvent) => void, username?: string, password?: string) =>
   connectHeard(
     {
@@ -62,8 +62,8 @@ export const open = (tell: (event: ClientEvent) => void, username?: string, pass
   );
 
 /**
- * Asks the server what this page may do. The page hides everything else, and the server refuses it. Returns "login" if a
- * proxy answers, and wants somebody to log in.
+ * Requests from the server what the web UI may do. The web UI hides everything else, and the server rejects it. Returns
+ * "login" if a proxy responds and demands authentication.
  */
 export async function servedAs(): Promise<Served | "login"> {
   const { headers, status, type } = await fetch("./", { method: "HEAD", redirect: "manual" });
@@ -76,7 +76,9 @@ export async function servedAs(): Promise<Served | "login"> {
   };
 }
 
-/** The keys that a user may write. The member decides: the page only hides buttons that would end in an error. */
+/**
+ * The key ranges that a user may write. The member enforces permissions: the web UI only hides buttons that would fail.
+ */
 export async function rightsOf(client: Client, name: string, signal: AbortSignal): Promise<readonly Span[]> {
   const everything = [spanOf(ZERO, ZERO)];
   try {
@@ -93,7 +95,7 @@ export async function rightsOf(client: Client, name: string, signal: AbortSignal
 export const covers = (spans: readonly Span[], { single, low, high }: Span): boolean =>
   spans.some((span) => (single ? holds(span, low) : !span.single && span.low <= low && high <= span.high));
 
-/** Whether somebody can see the page. It stays true for a while after the tab was hidden. */
+/** Whether the tab is visible. It stays true for a while after the tab was hidden. */
 export function useIsSeen(): boolean {
   const [isSeen, setSeen] = useState(true);
   useEffect(() => {
@@ -110,9 +112,9 @@ export function useIsSeen(): boolean {
 }
 
 /**
- * Calls `ask` every `everyMs` while the tab is visible, and at once when one of `inputs` changes, when there is another
- * leader or none, and after a reconnect. With `Infinity`, it calls `ask` again only after an error, or when one of
- * `inputs` changes. It returns the last answer until a new one comes.
+ * Polling. Calls `ask` every `everyMs` while the tab is visible, and at once when one of `inputs` changes, when the
+ * leader changes or is lost, and after a reconnect. With `Infinity`, it calls `ask` again only after an error, or when
+ * one of `inputs` changes. It returns the last response until a new one arrives.
  */
 export function useAnswer<T>(
   ask: (client: Client, signal: AbortSignal) => Promise<T>,
@@ -147,7 +149,7 @@ export function useAnswer<T>(
   return state;
 }
 
-/** Calls `work` until it succeeds, and reports each error to `tell`. */
+/** Retries `work` until it succeeds, and reports each error to `tell`. */
 export async function persist(work: () => Promise<void>, signal: AbortSignal, tell: (error: Error) => void) {
   while (!signal.aborted) {
     try {
@@ -160,8 +162,8 @@ export async function persist(work: () => Promise<void>, signal: AbortSignal, te
 }
 
 /**
- * Browsers give the focus to nothing when the focused button leaves the page. People without a mouse would then have to
- * start again at the top. So this gives the focus to the first element of `place` that fits `selector`.
+ * Browsers drop the focus when the focused button is removed. Keyboard users would then have to start again at the top.
+ * So this moves the focus to the first element in `place` that matches `selector`.
  */
 export function useFocus(place: { readonly current: HTMLElement | null }, selector: string): void {
   const last = useRef<Element | null>(null);
@@ -177,7 +179,7 @@ export function useFocus(place: { readonly current: HTMLElement | null }, select
   });
 }
 
-/** Shows an error. If the cluster has users only now, or has changed them, the page asks for a login instead. */
+/** Shows an error. If authentication was just enabled, or the users have changed, shows the login form instead. */
 export function Trouble({ error }: { readonly error: Error | undefined }) {
   const session = useContext(SessionContext);
   const mustLogIn = session !== undefined && StoreError.is(error, "UNAUTHENTICATED");

@@ -1,12 +1,12 @@
 /**
- * The only script that runs before the first picture. Afterwards it starts the rest of the page, one part after the
- * other, so that the browser is never busy for long. A browser does not read a script while its type is unknown.
+ * The bootstrap script: the only script that runs before the first paint. Afterwards it starts the other scripts one by
+ * one, so that the browser is never blocked for long. A browser does not parse a script while its type is unknown.
  */
 let theme: string | null = null;
 try {
   theme = localStorage.getItem("theme");
 } catch {
-  // The browser keeps nothing for this page.
+  // Local storage is unavailable.
 }
 const dark = matchMedia("(prefers-color-scheme: dark)").matches;
 document.documentElement.dataset.theme = theme ?? (dark ? "dark" : "light");

@@ -1,21 +1,21 @@
-/** Keys and values as text for people. Anybody may have written them, so no function here trusts their bytes. */
+/** Formats keys and values for display. They are untrusted input, so no function here trusts their bytes. */
 import { fromByteString, toByteString } from "../base/bytes.ts";
 import { isJson, layOut } from "./json.ts";
 
-/** The page shows at most this many bytes of a value that is no text. */
+/** The web UI shows at most this many bytes of a binary value. */
 export const BYTES_MAX = 4_096;
 
 /**
- * Nobody can guess these bytes, so no key contains them. With this separator, `client.level()` finds no folders and
- * returns a plain list of keys.
+ * Random bytes that no key contains. With this separator, `client.level()` finds no folders and returns a flat list of
+ * keys.
  */
 export const NO_KEY: Uint8Array = crypto.getRandomValues(new Uint8Array(16));
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /**
- * Returns `undefined` if the bytes are no text, or contain marks that change its direction, or control characters other
- * than tabs and line ends.
+ * Returns `undefined` if the bytes are not UTF-8, or contain bidirectional control marks, or control characters other
+ * than tabs and line breaks.
  */
 export function readable(bytes: Uint8Array): string | undefined {
   try {
@@ -29,13 +29,13 @@ export function readable(bytes: Uint8Array): string | undefined {
 export const hex = (bytes: Uint8Array): string =>
   [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
-/** A key with line ends or invisible characters would look like another key, so it is shown as bytes. */
+/** A key with line breaks or invisible characters could pass for another key, so it is shown as bytes. */
 export function keyName(key: Uint8Array): string {
   const text = readable(key);
   return text === undefined || /[\t\n\r\p{Cf}]/u.test(text) ? `<${hex(key)}>` : text;
 }
 
-/** A key in the address of the page. Only ASCII letters, digits and `_./:-` stay. Each other byte becomes `%XX`. */
+/** Percent-encodes a key for the URL. Only ASCII letters, digits and `_./:-` stay. Each other byte becomes `%XX`. */
 export const toAddress = (key: Uint8Array): string =>
   toByteString(key).replace(/[^\w./:-]/g, (letter) => `%${letter.charCodeAt(0).toString(16).padStart(2, "0")}`);
 
@@ -45,11 +45,11 @@ export const fromAddress = (text: string): Uint8Array =>
 const SECRET = /pass(word|wd|phrase)|secret|token|credential|(api|private|access|encryption|signing)[-_ ]?key/i;
 const DOTS = "••••••••";
 
-/** A password within an address, such as `postgres://shop:secret@db`. Some programs write `:\/\/` into JSON. */
+/** A password in a URL, such as `postgres://shop:secret@db`. Some applications write `:\/\/` in JSON. */
 const IN_ADDRESS = /(:(?:\\?\/){2}[^\s/:@"]*:)[^\s/"]+(?=@)/g;
-/** A setting among others, such as `password=secret` in `host=db password=secret`. */
+/** An inline setting, such as `password=secret` in `host=db password=secret`. */
 const AMONG_OTHERS = /(?<![\w-])([\w-]+=)[^\s&;,"']+/g;
-/** A line of a file of settings, such as `password: secret`. */
+/** A line of a configuration file, such as `password: secret`. */
 const ON_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
 
 const unlessSecret = (all: string, name: string): string => (SECRET.test(name) ? name + DOTS : all);
@@ -57,14 +57,14 @@ const hushed = (text: string): string => text.replace(IN_ADDRESS, `$1${DOTS}`).r
 
 export interface Shown {
   readonly text: string;
-  /** A part of the value is hidden. */
+  /** A part of the value is masked. */
   readonly isHushed: boolean;
 }
 
-/** A value may have a megabyte, and the page needs its text several times. */
+/** A cache, because a value may be a megabyte long, and the web UI needs its text several times. */
 const known = [new WeakMap<Uint8Array, Shown>(), new WeakMap<Uint8Array, Shown>()] as const;
 
-/** A value for the screen: JSON on several lines, bytes as numbers, secrets as dots unless `reveals`. */
+/** Formats a value for display: JSON pretty-printed, binary data in hexadecimal, secrets masked unless `reveals`. */
 export function shown(key: Uint8Array, value: Uint8Array, reveals = false): Shown {
   const texts = known[reveals ? 1 : 0];
   const text = texts.get(value) ?? textOf(key, value, reveals);
@@ -94,7 +94,7 @@ function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): Shown {
   return { text: safe, isHushed: safe !== text };
 }
 
-/** With commas. `toLocaleString` takes 30 ms when a page first calls it. */
+/** Adds thousands separators. The first call of `toLocaleString` would take 30 ms. */
 export const grouped = (count: number): string => String(count).replace(/\B(?=(\d{3})+$)/g, ",");
 
 /** For example 14:05:09. */
@@ -103,7 +103,7 @@ export function timeOfDay(time: number): string {
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map((n) => String(n).padStart(2, "0")).join(":");
 }
 
-/** The beginning of a text, for one line of a table. */
+/** Truncates a text for one row of a table. */
 export const short = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)} …` : text);
 
 export const many = (count: number, one: string, more = `${one}s`): string =>

@@ -1,4 +1,4 @@
-/** `quorate alarm`: shows and clears alarms of the members. The texts are etcdctl's. */
+/** `quorate alarm`: lists and disarms alarms. The output matches etcdctl's. */
 import { ask, print, type QuorateCommand, withClient } from "../globals.ts";
 
 export function registerAlarm(program: QuorateCommand): void {

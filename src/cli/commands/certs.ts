@@ -1,10 +1,10 @@
-/** `quorate certs`: certificates for a cluster that speaks TLS. */
+/** `quorate certs`: generates TLS certificates for a cluster. */
 import { InvalidArgumentError } from "commander";
 import { commaList, type QuorateCommand, wholeNumber } from "../globals.ts";
 
 const NAME = /^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9A-Fa-f:.]+$/;
 
-/** `n1.example.org+10.0.0.1,n2.example.org`: commas separate machines. A plus joins several names of one machine. */
+/** `n1.example.org+10.0.0.1,n2.example.org`: commas separate hosts. A plus joins several names of one host. */
 function parseHosts(text: string): readonly (readonly string[])[] {
   return commaList(text).map((machine) => {
     const names = machine.split("+").map((name) => name.trim());

@@ -1,4 +1,4 @@
-/** `quorate check`: whether a cluster is fast enough for a load. */
+/** `quorate check`: a performance test of a running cluster. */
 import { Option } from "commander";
 import { LOADS, type Load } from "../check-perf.ts";
 import { Ended, fail } from "../exit.ts";

@@ -1,4 +1,4 @@
-/** `quorate cluster`: a whole cluster of real processes on this machine. */
+/** `quorate cluster`: runs a local cluster, with one process per member. */
 import { type QuorateCommand, wholeNumber } from "../globals.ts";
 import { addSettings, settingsOf } from "../settings.ts";
 

@@ -1,4 +1,4 @@
-/** `quorate compaction`: drops the history below a revision. */
+/** `quorate compaction`: compacts the key history below a revision. */
 import { ask, type QuorateCommand, wholeNumber } from "../globals.ts";
 
 export function registerCompaction(program: QuorateCommand): void {

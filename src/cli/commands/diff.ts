@@ -1,4 +1,4 @@
-/** `quorate diff`: whether one cluster is a copy of another. */
+/** `quorate diff`: compares the keys of two clusters. */
 import { Ended, EXIT } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../two-clusters.ts";

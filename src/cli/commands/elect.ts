@@ -1,4 +1,4 @@
-/** `quorate elect`: stands in an election, or listens to one. */
+/** `quorate elect`: campaigns in a leader election, or observes one. */
 import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
 
@@ -12,7 +12,7 @@ export function registerElect(program: QuorateCommand): void {
     .examples("$ quorate elect scheduler node-1", "$ quorate elect --listen scheduler")
     .run(async (globals, name: string, proposal: string | undefined, options: { readonly listen?: boolean }) => {
       const listen = options.listen === true;
-      // etcdctl's texts.
+      // etcdctl's error messages.
       if (proposal === undefined && !listen) fail("badArguments", "no proposal argument but -l not set");
       if (proposal !== undefined && listen) fail("badArguments", "proposal given but -l is set");
       const { campaign, listenTo } = await import("../hold-lock.ts");

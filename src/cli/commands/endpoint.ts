@@ -1,4 +1,4 @@
-/** `quorate endpoint`: asks each member separately, so a member that is down only adds one line of error. */
+/** `quorate endpoint`: queries each member separately, so a member that is down only adds one error line. */
 import { FAILURES, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import { NO_LOGIN } from "../../protocol/identity.ts";
@@ -81,7 +81,7 @@ export function registerEndpoint(program: QuorateCommand): void {
 async function endpointsOf(globals: Globals, options: EndpointOptions): Promise<readonly string[]> {
   if (options.cluster !== true) return globals.endpoints;
   return withClient(globals, async (client, call) => {
-    // A linearizable list needs a majority, and this command is needed most when there is none.
+    // A linearizable list needs a quorum, and this command is needed most when there is none.
     const { members } = await client.members.list({ ...call, linearizable: false });
     return members.flatMap((member) => member.clientUrls.slice(0, 1));
   });
@@ -122,7 +122,7 @@ function sayHealth({ endpoint, health, tookMs, error }: EndpointHealth, live: bo
   else process.stderr.write(`${endpoint} ${ill}: ${error}\n`);
 }
 
-/** A member that refuses a caller without a user answers too. */
+/** Liveness check. A member that rejects an unauthenticated request is alive too. */
 async function life(globals: Globals, endpoint: string): Promise<EndpointHealth> {
   const began = performance.now();
   const nobody = { ...globals, user: undefined, token: undefined };
@@ -135,23 +135,26 @@ async function life(globals: Globals, endpoint: string): Promise<EndpointHealth>
   return answers ? { endpoint, health: true, tookMs } : { endpoint, health: false, tookMs, error: textOf(error) };
 }
 
-/** Probes have no user. Without one, this checks no alarms. */
+/**
+ * Reads a key, and then the active alarms. Probes are unauthenticated: if authentication is required, this skips the
+ * alarms.
+ */
 async function alarmsOf(client: Client, call: CallLimits): Promise<readonly Alarm[]> {
   try {
     await client.get("health", call);
   } catch (error) {
     if (StoreError.is(error, "UNAUTHENTICATED") && error.message === NO_LOGIN) {
-      // Everybody may ask this, and the member needs a majority for the answer.
+      // This request needs no authentication, but the member needs a quorum to respond.
       await client.request({ kind: "authStatus" }, call);
       return [];
     }
-    // A member refuses a user only after it has confirmed the read, so it is healthy.
+    // A member checks permissions only after it has confirmed the linearizable read, so it is healthy.
     if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
   }
   return (await client.alarms.list(call)).alarms;
 }
 
-/** etcdctl's rules: the member answers a linearizable read, and no alarm is active. */
+/** etcdctl's health check: the member serves a linearizable read, and no alarm is active. */
 async function health(globals: Globals, endpoint: string): Promise<EndpointHealth> {
   const began = performance.now();
   try {
@@ -172,7 +175,7 @@ async function health(globals: Globals, endpoint: string): Promise<EndpointHealt
     const tookMs = performance.now() - began;
     if (!StoreError.is(error) || !("missingMembers" in error.details))
       return { endpoint, health: false, tookMs, error: textOf(error) };
-    // Scripts parse this text, so it is etcd's. The message at the end of the command adds the cause.
+    // Scripts parse this text, so it matches etcd's. The command's final error message adds the cause.
     return { endpoint, health: false, tookMs, error: FAILURES[error.code].message, cause: error };
   }
 }

@@ -22,7 +22,7 @@ export function registerGet(program: QuorateCommand): void {
       if (valueOnly && globals.format !== "simple") {
         fail("badArguments", "print-value-only is only for `--write-out=simple`");
       }
-      // JSON needs all keys at once, and a count has none.
+      // JSON output needs all keys at once, and a count has no keys to paginate.
       const inPages = globals.format === "simple" && !countOnly;
       await withClient(globals, async (client, call) => {
         let count = 0;
@@ -30,7 +30,7 @@ export function registerGet(program: QuorateCommand): void {
           count += answer.result.kvs.length;
           await print(globals, answer, { valueOnly, countOnly });
         }
-        // Scripts expect no output, as from etcdctl. Somebody at a terminal may have mistyped the key.
+        // Scripts expect no output, as from etcdctl. A user at a terminal may have mistyped the key.
         if (count === 0 && inPages && process.stderr.isTTY) process.stderr.write("no such key\n");
       });
     });

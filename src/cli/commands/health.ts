@@ -1,4 +1,4 @@
-/** `quorate doctor` and `quorate top`: what is wrong with a cluster, and what its members do. */
+/** `quorate doctor` and `quorate top`: health checks of a cluster, and live stats of its members. */
 import { type QuorateCommand, wholeNumber } from "../globals.ts";
 
 export function registerDoctor(program: QuorateCommand): void {

@@ -1,4 +1,4 @@
-/** `quorate lease`: creates, renews, shows and revokes leases. */
+/** `quorate lease`: grants, renews, inspects and revokes leases. */
 import { formatId, type LeaseId } from "../../base/ids.ts";
 import { Ended, EXIT, fail } from "../exit.ts";
 import { ask, type Globals, print, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
@@ -72,7 +72,7 @@ async function keepAlive(globals: Globals, id: LeaseId, once: boolean): Promise<
   });
 }
 
-/** Names the failed action before the error, as etcdctl does. */
+/** Prefixes the error message with the failed action, as etcdctl does. */
 async function wrapped<T>(what: string, promise: Promise<T>): Promise<T> {
   const { StoreError } = await import("../../base/errors.ts");
   try {

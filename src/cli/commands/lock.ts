@@ -1,4 +1,4 @@
-/** `quorate lock`: holds a lock by name, alone or around a command. */
+/** `quorate lock`: holds a distributed lock until Ctrl-C, or while a command runs. */
 import { fail } from "../exit.ts";
 import { afterDashes, type QuorateCommand, wholeNumber } from "../globals.ts";
 
@@ -15,7 +15,7 @@ export function registerLock(program: QuorateCommand): void {
       "  without a command, prints the lock's key; with one, ends with its exit code",
     )
     .run(async (globals, name: string, words: readonly string[], options: { readonly ttl: number }) => {
-      // With an unset variable, `quorate lock $NAME -- command` has no name. Do not take the command for the name.
+      // With an unset variable, `quorate lock $NAME -- command` has no name. Do not mistake the command for the name.
       if (1 + words.length === afterDashes().length) fail("badArguments", "a lock needs a name before --");
       const { holdLock } = await import("../hold-lock.ts");
       await holdLock(globals, name, words, options.ttl);

@@ -1,4 +1,4 @@
-/** `quorate member`: shows and changes the members of the cluster. */
+/** `quorate member`: lists members and changes the cluster's membership. */
 import { type MemberId, memberId, parseId } from "../../base/ids.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
@@ -87,8 +87,8 @@ export function registerMember(program: QuorateCommand): void {
 }
 
 /**
- * Replacing a member may take longer than other calls, because the member that answers first waits until its
- * connections to the others have been up for a while.
+ * Replacing a member may take longer than other requests. The member that handles it first waits until its peer
+ * connections have been up for a while.
  */
 const REPLACE_MS = 10_000;
 
@@ -132,8 +132,7 @@ function startCommand(name: string, peerUrl: string, members: readonly Member[])
   const taken = [...clientUrls, ...members.flatMap((member) => member.peerUrls)];
   const isHere = isLoopback(host);
   const isOpen = !isHere && clientUrls.some((url) => !isLoopback(parseAddress(url).host));
-  // As in `quorate cluster`, the port for clients is the peer port minus one. If it is taken, port 0 lets the system
-  // choose.
+  // As in `quorate cluster`, the client port is the peer port minus one. If it is taken, port 0 lets the OS choose.
   const clientHost = isHere || isOpen ? host : "127.0.0.1";
   const beside = formatAddress(clientHost, port - 1, secure);
   const clientUrl = taken.some((url) => isSameAddress(url, beside)) ? formatAddress(clientHost, 0, secure) : beside;

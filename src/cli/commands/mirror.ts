@@ -1,4 +1,4 @@
-/** `quorate mirror`: copies a cluster to another one, and then each change until Ctrl-C. */
+/** `quorate mirror`: copies a cluster to another one, and then replicates each change until Ctrl-C. */
 import type { QuorateCommand } from "../globals.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../two-clusters.ts";
 

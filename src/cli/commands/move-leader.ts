@@ -1,4 +1,4 @@
-/** `quorate move-leader`: hands leadership to another member. */
+/** `quorate move-leader`: transfers leadership to another member. */
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { fail } from "../exit.ts";
 import { type QuorateCommand, withClient } from "../globals.ts";
@@ -21,7 +21,7 @@ export function registerMoveLeader(program: QuorateCommand): void {
           );
           return;
         }
-        // Without a majority, this call says which members are missing.
+        // Without a quorum, this request fails with an error that names the missing members.
         await client.members.list(call);
         fail("badArguments", `no leader endpoint given at [${globals.endpoints.join(" ")}]`);
       });

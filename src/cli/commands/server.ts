@@ -98,7 +98,7 @@ export function registerServer(program: QuorateCommand): void {
       if (makes.members && given?.peerCertFile !== undefined)
         fail("badArguments", "--peer-auto-tls and --peer-cert-file exclude each other");
       const peers = initial ?? (cluster && membersReached(cluster.members));
-      // A flag for a listen address also replaces the advertised address of the file.
+      // A listen address from a flag also overrides the advertise address from the configuration file.
       const advertiseClientUrl =
         advertised.advertiseClientUrl ?? (listenClientUrl === undefined ? own?.advertiseClientUrl : undefined);
       const advertisePeerUrl =

@@ -1,5 +1,6 @@
 /**
- * `quorate snapshot`: saves a member's state to a file, shows what a file holds, and creates data directories from it.
+ * `quorate snapshot`: backup and restore. Saves a member's state to a file, inspects the file, and restores data
+ * directories from it.
  */
 import type { Command } from "commander";
 import type { StaticMember } from "../../replica/options.ts";
@@ -94,24 +95,24 @@ async function save(file: string, command: Command): Promise<void> {
     const bar = new ProgressBar(humanBytes);
     try {
       const saved = await saveSnapshot(client, file, {
-        // Ask only the member that the user named. Even a removed member sends its snapshot, although it refuses all
+        // Use only the endpoint that the user named. Even a removed member serves its snapshot, although it rejects all
         // other requests.
         endpoint: named ? endpoints[0] : undefined,
         signal: limited ? AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) : signal,
         onProgress: (bytes, aboutBytes) => bar.show(bytes, aboutBytes),
       });
-      // The size that was shown so far was an estimate.
+      // The total shown so far was an estimate.
       bar.show(saved.bytes, saved.bytes);
       bar.end();
       process.stdout.write(`Snapshot saved at ${file}\nServer version ${saved.serverVersion}\n`);
       if (!named) return;
-      // A removed member refuses this question.
+      // A removed member rejects this request.
       const status = await client.status(endpoints[0]!, { signal, timeoutMs }).catch(() => undefined);
       if (status?.leader !== undefined) return;
       process.stderr.write("warning: this member has no leader, so the snapshot may lack newer writes of the others\n");
     } catch (error) {
       bar.end();
-      // etcdctl ends with this exit code after any error of this command.
+      // etcdctl uses this exit code for any error of this command.
       throw new CommandError("interrupted", reasonOf(error));
     }
   });

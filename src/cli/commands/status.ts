@@ -1,4 +1,4 @@
-/** `quorate status`: who is in the cluster, and who leads, as a short table for people. */
+/** `quorate status`: a short, human-readable table of the members and their roles. */
 import type { Client } from "../../client/client.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { Ended, EXIT } from "../exit.ts";
@@ -14,7 +14,7 @@ export function registerStatus(program: QuorateCommand): void {
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
         await requireRunning(client, globals.endpoints, call);
-        // One member answers this alone, because this command is needed most when there is no majority.
+        // A serializable read, because this command is needed most when there is no quorum.
         const { members } = await client.members.list({ ...call, linearizable: false });
         const byName = members.toSorted((a, b) => (a.name < b.name ? -1 : 1));
         const rows = await Promise.all(byName.map((member) => rowOf(client, member, call)));

@@ -1,4 +1,4 @@
-/** `quorate tree`: the keys as folders, with how many keys are in each. */
+/** `quorate tree`: prints the keys as a tree of folders, with the number of keys in each. */
 import type { Client } from "../../client/client.ts";
 import { type CallLimits, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
 import type { Branch } from "../output.ts";
@@ -26,7 +26,7 @@ export function registerTree(program: QuorateCommand): void {
     });
 }
 
-/** Reads all levels at the revision of the first one, so that they fit together. */
+/** Reads the whole tree at the revision of the first request, so that it is consistent. */
 async function read(
   client: Client,
   call: CallLimits,

@@ -1,4 +1,4 @@
-/** `quorate ui`: serves the members' web page on this machine, so that the browser needs no certificate. */
+/** `quorate ui`: serves the web UI through a local proxy, so that the browser needs no certificate. */
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import { connectionOf, type QuorateCommand, requireRunning, wholeNumber, withClient } from "../globals.ts";
@@ -17,10 +17,10 @@ certificates and the user through that port.`,
     .run(async (globals, { port }: { readonly port: number }) => {
       const { endpoints, tls, dialTimeoutMs } = globals;
       await withClient(globals, async (client, call) => {
-        // A wrong address, certificate or password is reported here, and not by an empty page.
+        // Report a wrong address, certificate or password here, instead of showing an empty web UI.
         await requireRunning(client, endpoints, call);
         await client.members.list({ ...call, linearizable: false }).catch((error: unknown) => {
-          // Without a user, the page asks for one.
+          // Without `--user`, the web UI prompts for credentials.
           if (globals.user !== undefined || !StoreError.is(error, "UNAUTHENTICATED")) throw error;
         });
         const { username, password, token } = await connectionOf(globals);

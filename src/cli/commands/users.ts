@@ -1,4 +1,6 @@
-/** `quorate auth`, `user` and `role`: who may do what. The texts are etcdctl's. */
+/**
+ * `quorate auth`, `user` and `role`: authentication and role-based access control (RBAC). The output matches etcdctl's.
+ */
 import { Option } from "commander";
 import { decodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -13,7 +15,7 @@ import { selected } from "../operations.ts";
 
 type RangeFlags = Pick<DelFlags, "prefix" | "fromKey">;
 
-/** Adds a command without options. The request has its arguments as `name` and `role`. */
+/** Adds a subcommand without options. Its arguments become the request's `name` and `role`. */
 function simple(
   parent: QuorateCommand,
   usage: string,
@@ -68,7 +70,7 @@ export function registerUser(program: QuorateCommand): void {
   const interactive = (): Option =>
     new Option("--interactive [boolean]", "with false, read the password from stdin").default("true");
   const withoutPassword = new Option("--no-password", "the user logs in by certificate alone");
-  // The parser would store `--no-password` as `password`, but that is the password of the caller.
+  // The parser would store `--no-password` as `password`, which clashes with the global `--password` flag.
   withoutPassword.attributeName = () => "hasPassword";
   user
     .subcommand("add", "add a user")

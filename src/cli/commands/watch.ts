@@ -1,4 +1,4 @@
-/** `quorate watch`: prints what happens to keys, and runs a command for it. */
+/** `quorate watch`: prints watch events, and can run a command for them. */
 import { fail } from "../exit.ts";
 import { addWatchFlags, type WatchFlags } from "../flags.ts";
 import type { QuorateCommand } from "../globals.ts";

@@ -1,4 +1,4 @@
-/** Lets the web page show a real etcd (`quorate ui`). To the page, etcd looks like a member of quorate. */
+/** The web UI's backend for a real etcd (`quorate ui`). To the web UI, etcd looks like a quorate member. */
 import { toHex } from "../../base/bytes.ts";
 import type { Waiter } from "../../base/deferred.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
@@ -30,14 +30,14 @@ export interface EtcdPageOptions {
   readonly endpoints: readonly string[];
   readonly tls: Tls | undefined;
   readonly dialTimeoutMs: number;
-  /** The user of the page, until somebody logs in there. */
+  /** The credentials to use until a user logs in through the web UI. */
   readonly login?: LoginOptions | undefined;
 }
 
-/** How long to wait for the answer to a status request. */
+/** The timeout for a status request. */
 const STATUS_MS = 1_000;
 
-/** One user, and the connections on which this user has logged in. */
+/** One user's credentials, and the connections that are authenticated with them. */
 interface Reach {
   readonly login: LoginOptions;
   readonly members: Endpoints;
@@ -48,11 +48,11 @@ export class EtcdPage implements SocketHost {
   readonly log: Logger = silent;
   id!: MemberId;
   clusterId!: ClusterId;
-  /** The etcd says so itself. */
+  /** etcd reports a missing leader itself. */
   readonly isWithoutLeader = false;
   readonly #o: EtcdPageOptions;
   readonly #nobody: Reach;
-  /** By the token that the page got for a name and a password. */
+  /** By the token that the web UI got for a name and a password. */
   readonly #users = new Map<string, Reach>();
   #leaderChanged: () => void = () => {};
 
@@ -61,7 +61,7 @@ export class EtcdPage implements SocketHost {
     this.#nobody = this.#reachAs(options.login ?? {});
   }
 
-  /** Rejects if no endpoint answers. */
+  /** Rejects if no endpoint responds. */
   static async open(options: EtcdPageOptions): Promise<EtcdPage> {
     const page = new EtcdPage(options);
     const { memberId, clusterId } = await page.#nobody.members.connect();
@@ -135,7 +135,7 @@ export class EtcdPage implements SocketHost {
     const { endpoints, tls, dialTimeoutMs } = this.#o;
     const members = new Endpoints({
       ...{ clock, endpoints, dialTimeoutMs, preferLeader: false },
-      // Begin with the endpoint that the user has named first.
+      // Begin with the endpoint that the user named first.
       random: { next: () => 0 },
       dial: (endpoint, timeoutMs, signal) =>
         dialEtcd(endpointUrl(endpoint, tls !== undefined), { timeoutMs, signal, tls }, login, clock),
@@ -161,8 +161,8 @@ export class EtcdPage implements SocketHost {
     if (request.kind === "authenticate") return this.#logIn(request);
     const channel = await reach.members.connect();
     if (request.kind === "vitals") return this.#vitals(reach, channel, call);
-    // etcd lists its members even without a login. While authentication is on, refuse that, so that the page asks for a
-    // name.
+    // etcd lists its members even to unauthenticated clients. While authentication is enabled, reject that, so that the
+    // web UI prompts for credentials.
     if (request.kind === "memberList" && credentialsOf(reach.login) === undefined) {
       const { result } = await channel.call({ kind: "authStatus" }, call);
       if (result.enabled) throw new StoreError("UNAUTHENTICATED", { message: NO_LOGIN });
@@ -171,7 +171,7 @@ export class EtcdPage implements SocketHost {
   }
 
   async #logIn({ name: username, password }: AuthenticateRequest): Promise<Response> {
-    // The page logs in again with each new connection.
+    // The web UI authenticates again on each new connection.
     const isSame = ({ login }: Reach): boolean => login.username === username && login.password === password;
     const [known, reach = this.#reachAs({ username, password })] =
       [...this.#users].find(([, each]) => isSame(each)) ?? [];
@@ -186,7 +186,8 @@ export class EtcdPage implements SocketHost {
     const { header, result } = await channel.call({ kind: "memberList" }, call);
     const members = result.members.map(async (member): Promise<WiredVitals> => {
       try {
-        // A member's address may not work from here. For the member that is already connected, use that connection.
+        // A member's address may be unreachable from here. For the member that is already connected, reuse that
+        // connection.
         const to = member.id === channel.memberId ? channel : await reach.members.connectTo(member.clientUrls[0] ?? "");
         const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_MS });
         return vitalsOf(member, result, this.clock.wallNow());
@@ -199,7 +200,7 @@ export class EtcdPage implements SocketHost {
   }
 }
 
-/** A member of etcd reports fewer figures than a member of quorate. */
+/** An etcd member reports fewer stats than a quorate member. */
 function vitalsOf(member: Member, status: StatusResult, time: number): WiredVitals {
   const { version, leader, revision, raftTerm, raftIndex, raftAppliedIndex, dbSize, dbSizeInUse } = status;
   const figures = {

@@ -1,6 +1,6 @@
 /**
- * `quorate ui`: serves the web page on this machine. That helps if the browser does not have the cluster's
- * certificates. It also works for a real etcd, which has no page of its own.
+ * The local proxy for the web UI (`quorate ui`). It helps if the browser does not have the cluster's certificates. It
+ * also works for a real etcd, which has no web UI of its own.
  */
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -22,23 +22,23 @@ import { EtcdPage } from "./etcd-adapter.ts";
 export interface PageProxyOptions {
   readonly endpoints: readonly string[];
   readonly tls?: ClientTls | undefined;
-  /** 0 takes a free one. */
+  /** 0 picks a free port. */
   readonly port: number;
   readonly dialTimeoutMs: number;
-  /** The user of the page, until somebody logs in there. */
+  /** The credentials to use until a user logs in through the web UI. */
   readonly login?: LoginOptions | undefined;
-  /** Returns a token of this user, for members of quorate. `undefined` if there is no user. */
+  /** Returns this user's auth token, for quorate members. `undefined` if there is no user. */
   readonly tokenOf?: (() => Promise<string | undefined>) | undefined;
 }
 
 const MAX_FRAME_BYTES = 1 << 30;
 /**
- * The most frames that may wait for the connection to a member. A browser sends its greeting, and then waits for the
- * member's answer.
+ * The limit for frames that are buffered while the proxy connects to a member. A browser sends its hello, and then
+ * waits for the member's response.
  */
 const GREETING_FRAMES_MAX = 4;
 
-/** Listens on the loopback address. Members of quorate decide what the page may do, by their option `ui`. */
+/** Listens on the loopback address. Quorate members decide what the web UI may do, by their `ui` option. */
 export async function servePage(options: PageProxyOptions): Promise<Listener> {
   const { endpoints, tls: given, port, dialTimeoutMs, login, tokenOf } = options;
   const tls = given === undefined ? undefined : await openClientTls(given, silent);
@@ -65,7 +65,7 @@ export async function servePage(options: PageProxyOptions): Promise<Listener> {
     return { url: await listener.listen(), close };
   }
 
-  /** Connects to the first member that answers. If the connection ends, the page connects again. */
+  /** Connects to the first member that responds. If the connection closes, the web UI reconnects. */
   const dial = async (): Promise<Connection> => {
     let last: unknown;
     for (const socket of sockets) {
@@ -94,7 +94,7 @@ export async function servePage(options: PageProxyOptions): Promise<Listener> {
         return;
       }
       far.onFrame = (greeting) => {
-        // The member has greeted, so it takes a login. All requests of the page come after it.
+        // The member has sent its hello, so it accepts the token now. All requests of the web UI come after it.
         if (token !== undefined) far.send(loginFrame(token));
         far.onFrame = (frame) => near.send(frame);
         near.send(greeting);

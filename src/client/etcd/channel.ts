@@ -1,6 +1,6 @@
 /**
- * A channel to one member of a real etcd cluster. If etcd lacks a feature, the channel builds it from other calls, or
- * refuses the request if the result would not be exact (docs/reference/etcd-compatibility.md).
+ * The gRPC client channel to one member of a real etcd cluster. If etcd lacks a feature, the channel emulates it with
+ * other calls, or rejects the request if the result would not be exact (docs/reference/etcd-compatibility.md).
  */
 import { onceAborted } from "../../base/abort.ts";
 import { forCaller, StoreError, tooLarge } from "../../base/errors.ts";
@@ -31,31 +31,31 @@ import { Liveness } from "./liveness.ts";
 import { endOfCall, unreadable } from "./status.ts";
 import { EtcdWatch } from "./watch.ts";
 
-/** `timeoutMs` limits the requests that the channel sends by itself. A login may take longer. */
+/** `timeoutMs` applies to the requests that the channel sends by itself. Authentication may take longer. */
 export type EtcdChannelOptions = Omit<ChannelOptions, "log" | "maxCalls" | "maxCallBytes">;
 
-/** The largest request by default. etcd's own clients have the same limit. */
+/** The default limit for a request. etcd's own clients have the same limit. */
 const SEND_BYTES_MAX = 2 << 20;
 /**
- * The largest answer to a request for a page, in pages. etcd knows only how many keys we want, so a page can be much
- * larger than the caller expects. The caller then asks for fewer keys.
+ * The limit for the response to a page request, as a multiple of the page size. etcd limits only the number of keys, so
+ * a page can be much larger than the caller expects. The caller then requests fewer keys.
  */
 const PAGES_MAX = 16;
-/** The most calls under way, and the most open watches. */
+/** The limit for calls in flight, and for open watches. */
 const CALLS_MAX = 1 << 16;
-/** The most bytes of the requests of all calls under way. */
+/** The limit for the total size of the requests in flight. */
 const CALL_BYTES_MAX = 64 << 20;
 /**
- * The longest login. etcd checks all passwords at the same time and remembers none, so after its restart each login is
- * slow. If clients gave up early and tried again, etcd would have even more to check.
+ * The timeout for authentication. etcd verifies all passwords concurrently and caches none, so authentication is slow
+ * after it restarts. If clients timed out early and retried, they would only add to that load.
  */
 const LOGIN_MS = 60_000;
-/** If the member has no leader, the channel asks it again after this time. */
+/** While the member has no leader, the channel polls it at this interval. */
 const LEADERLESS_MS = 500;
 const RETIRED = "quorate: the client turned to another member";
 
 /**
- * Logs in, and asks the member for its id and its leader. Rejects with the errors of a call, and with
+ * Authenticates, and requests the member's id and its leader. Rejects with the errors of a call, and with
  * `UNAUTHENTICATED`.
  */
 export async function openEtcdChannel(caller: HttpCaller, options: EtcdChannelOptions): Promise<ClientChannel> {
@@ -82,7 +82,7 @@ class EtcdChannel implements ClientChannel {
   readonly #o: EtcdChannelOptions;
   readonly #maxSendBytes: number;
   readonly #maxReceiveBytes: number;
-  /** The function cancels the HTTP request. */
+  /** The function of each call cancels its HTTP request. */
   readonly #pending: WaitingCalls<() => void>;
   readonly #watching = new Set<EtcdWatch>();
   readonly #liveness: Liveness;
@@ -127,7 +127,7 @@ class EtcdChannel implements ClientChannel {
     const { timeoutMs } = this.#o;
     await this.#logIn();
     await this.#askLeader({ timeoutMs });
-    // Only a member of quorate answers without an id. Over a WebSocket, it does not answer at all yet.
+    // Only a quorate member responds without a cluster id. Over a WebSocket, it would not respond at all yet.
     if (this.clusterId === NO_CLUSTER) {
       throw new StoreError("UNAVAILABLE", { message: "quorate: the member is new, and still waits for the others" });
     }
@@ -210,7 +210,7 @@ class EtcdChannel implements ClientChannel {
         return withHttpUrls(await this.#called<MembersResult>(request, options));
       case "hashKv": {
         const { header, result } = await this.#called<HashKvResult>(request, options);
-        // Before 3.6, etcd does not say which revision it hashed.
+        // Before 3.6, etcd does not report which revision it hashed.
         const hashRevision = result.hashRevision || request.revision || header.revision;
         return { header, result: { ...result, hashRevision } };
       }
@@ -243,7 +243,10 @@ class EtcdChannel implements ClientChannel {
     return response;
   }
 
-  /** etcd's tokens expire after minutes, or when somebody changes the users. Then log in and send the request again. */
+  /**
+   * etcd's auth tokens expire after minutes, or when the users change. In that case, authenticate again and retry the
+   * request.
+   */
   async #ask<Q extends Request, R extends Response>(
     method: Method<Q, R>,
     request: Q,
@@ -330,13 +333,13 @@ class EtcdChannel implements ClientChannel {
     return { clusterId, memberId, revision: revision(0), raftTerm: term(leader?.term ?? 0) };
   }
 
-  /** Answers have the Raft term. If the term is new, there may be another leader, so ask for it. */
+  /** Every response carries the Raft term. A new term may mean a new leader, so look it up. */
   #seen({ raftTerm }: ResponseHeader): void {
     if (this.leader === undefined || raftTerm <= this.leader.term || this.#isAskingLeader) return;
-    this.#askLeader({ timeoutMs: this.#o.timeoutMs }).catch(() => {}); // After the next answer, the channel asks again.
+    this.#askLeader({ timeoutMs: this.#o.timeoutMs }).catch(() => {}); // The channel retries after the next response.
   }
 
-  /** Asks the member for its leader, again and again until it knows one. */
+  /** Requests the member's leader, and keeps polling until the member knows one. */
   async #askLeader(options: CallOptions): Promise<void> {
     this.#isAskingLeader = true;
     try {
@@ -351,7 +354,7 @@ class EtcdChannel implements ClientChannel {
     const { clock, timeoutMs } = this.#o;
     this.#leaderless?.cancel();
     this.#leaderless = clock.after(LEADERLESS_MS, () => {
-      // If this fails, `#askLeader` has already planned the next attempt.
+      // If this fails, `#askLeader` has already scheduled the next attempt.
       if (!this.#isAskingLeader) this.#askLeader({ timeoutMs }).catch(() => {});
     });
   }
@@ -384,8 +387,8 @@ class EtcdChannel implements ClientChannel {
   }
 
   /**
-   * Rejects with `TIMEOUT` at the deadline, and with `CANCELLED` if the signal aborts. The login continues, and later
-   * calls can use it.
+   * Waits for authentication. Rejects with `TIMEOUT` at the deadline, and with `CANCELLED` if the signal aborts. The
+   * authentication itself continues, and later calls can use its token.
    */
   #loggedIn(deadline: number, signal: AbortSignal | undefined): Promise<void> {
     const { clock } = this.#o;
@@ -401,12 +404,12 @@ class EtcdChannel implements ClientChannel {
     });
   }
 
-  // --- the end ---
+  // --- shutdown ---
 
   /**
-   * The connection takes no more calls. Calls under way may still be answered. Watches move to another connection: they
-   * have no deadline, and Node.js sends no pings on a connection that is closing, so nobody would notice if the member
-   * is gone.
+   * The connection is draining: it accepts no new calls, but calls in flight may still get a response. Watches move to
+   * another connection. They have no deadline, and Node.js sends no pings on a closing connection, so a dead member
+   * would go unnoticed.
    */
   #closing(reason: string): void {
     const message = `quorate: the connection was lost: ${reason}`;
@@ -431,7 +434,9 @@ class EtcdChannel implements ClientChannel {
 }
 
 const HEADERS = { "content-type": "application/grpc", te: "trailers", "user-agent": "quorate" };
-/** With this header, a member without a leader refuses at once, so that the client can ask another one. */
+/**
+ * With this header, a member without a leader rejects the request at once, so that the client can try another member.
+ */
 const LEADER = { hasleader: "true" };
 const LEADER_HEADERS = { ...HEADERS, ...LEADER };
 

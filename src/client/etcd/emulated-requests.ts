@@ -1,6 +1,6 @@
 /**
- * `client.level()` and `client.lease.details()` on an etcd. etcd has no such calls, so we build them from its other
- * calls. This takes one call for each large folder and for each lease.
+ * Emulates `client.level()` and `client.lease.details()` on a real etcd, which has no such calls. This takes one call
+ * for each large folder and for each lease.
  */
 import { equalBytes, fromByteString, toByteString } from "../../base/bytes.ts";
 import { compareIds, type LeaseId, type Revision } from "../../base/ids.ts";
@@ -18,24 +18,24 @@ import type {
 
 export type Ask = <Q extends Request>(request: Q) => Promise<Response<ResultOf<Q>>>;
 
-/** Keys in one answer. After a large folder we ask for fewer, because the next folder is probably large too. */
+/** Keys per response. After a large folder we request fewer, because the next folder is probably large too. */
 const PAGE = 512;
 const PAGE_MIN = 8;
-/** etcd refuses more in one transaction. */
+/** etcd's limit for operations in one transaction. */
 const TXN_OPS = 128;
-/** How many leases we ask for at the same time. */
+/** How many lease requests are in flight at once. */
 const LEASES_AT_ONCE = 64;
 
 /**
- * etcd counts all keys of a range, even if it returns only a few. So after a large folder, we read only a small range
- * behind it. Then we read wider and wider ranges, until the next large folder.
+ * etcd counts all keys of a range, even if it returns only a few. So after a large folder, we read only a narrow range
+ * after it. Then we widen the range step by step, until the next large folder.
  */
 export async function level(request: LevelRequest, ask: Ask): Promise<Response<LevelResult>> {
   const { prefix, separator, limit = 0, revision: asked = 0, serializable } = request;
   const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
   const { low, high } = levelSpan(request);
   const entries: { -readonly [K in keyof LevelEntry]: LevelEntry[K] }[] = [];
-  /** Folders of which we have not seen all keys. They are counted at the end. */
+  /** Folders whose keys we have not all seen. They are counted at the end. */
   const large: LevelEntry[] = [];
   let header: Response["header"] | undefined;
   let at = asked;
@@ -111,7 +111,7 @@ export async function leases(request: LeasesRequest, ask: Ask): Promise<Response
   const { header, result } = await ask({ kind: "leaseList" });
   const ids = result.leases.filter((id) => after === undefined || id > after).sort(compareIds);
   const details: LeaseDetails[] = [];
-  // To find the leases that end first, we need the deadlines of all leases.
+  // To find the leases that expire first, we need the TTLs of all leases.
   const wanted = by === "end" ? ids : ids.slice(0, most);
   for (let i = 0; i < wanted.length; i += LEASES_AT_ONCE) {
     const some = await Promise.all(wanted.slice(i, i + LEASES_AT_ONCE).map((id) => detailsOf(id, ask)));
@@ -121,7 +121,7 @@ export async function leases(request: LeasesRequest, ask: Ask): Promise<Response
   return { header, result: { kind: "leases", leases: details.slice(0, most), more: ids.length > most } };
 }
 
-/** `undefined`: the lease has just ended. */
+/** Returns `undefined` if the lease has just expired or been revoked. */
 async function detailsOf(id: LeaseId, ask: Ask): Promise<LeaseDetails | undefined> {
   const { ttl, grantedTtl, keys } = (await ask({ kind: "leaseTimeToLive", id, keys: true })).result;
   return ttl < 0 ? undefined : { id, ttl, grantedTtl, keys: keys.length, key: keys[0] };

@@ -1,20 +1,20 @@
 /**
- * Finds out whether an etcd that has been silent is still there. etcd ends the connection of a client that pings more
- * often than every five seconds, or without a call under way.
+ * gRPC keepalive: detects whether a silent etcd member is still alive. etcd closes the connection of a client that
+ * pings more often than every five seconds, or without a call in flight.
  */
 import { type Clock, patience, type Timer } from "../../platform/clock.ts";
 
 /**
- * The least time between two pings. etcd's limit is five seconds. The rest is a reserve: if a ping arrives late, etcd
- * sees less time until the next one.
+ * The minimum interval between two pings. etcd's limit is five seconds. The rest is a margin: if one ping arrives late,
+ * etcd sees a shorter interval until the next one.
  */
 const BETWEEN_MS = 5_500;
-/** How long a member may be silent before a ping, if only watches are open. They are silent while no key changes. */
+/** How long a member may be silent before a ping, if only watches are open. Watches are silent while no key changes. */
 const EVENTS_MS = 10_000;
 const TIME_MS = 1_000;
 const TIMEOUT_MS = 3_000;
 const BEAT_MS = 500;
-/** After a long silence, a member must answer a ping within this time before it gets a request. */
+/** After a long silence, a member must respond to a ping within this time before it gets a request. */
 const PROOF_MS = 700;
 
 export interface LivenessOptions {
@@ -33,7 +33,7 @@ export class Liveness {
   #isSuspect = false;
   #beat: Timer | undefined;
   #patience: Timer | undefined;
-  /** Ends the wait for the answer to the last ping. */
+  /** Ends the wait for the response to the last ping. */
   #goOn: () => void = () => {};
   #proof: Promise<void> | undefined;
 
@@ -42,10 +42,10 @@ export class Liveness {
     this.#heardAt = options.clock.now();
   }
 
-  /** A call or a watch was begun. */
+  /** Call this when a call or a watch starts. */
   begun(): void {
     if (this.#beat !== undefined) return;
-    // Until now the member had nothing to answer, so its silence does not count.
+    // Until now the member had nothing to respond to, so its silence does not count.
     this.heard();
     this.#beat = this.#o.clock.every(BEAT_MS, () => this.#look());
   }
@@ -56,8 +56,8 @@ export class Liveness {
   }
 
   /**
-   * Call this if the member may be gone, for example because the cluster has a new leader. Pings as soon as etcd
-   * allows, and waits only a third of the usual time.
+   * Call this if the member may be down, for example because the cluster has a new leader. Pings as soon as etcd
+   * allows, with a third of the usual timeout.
    */
   suspect(): void {
     this.#isSuspect = true;
@@ -67,7 +67,7 @@ export class Liveness {
   stop(): void {
     this.#beat?.cancel();
     this.#patience?.cancel();
-    // A request that waits then finds the connection closed.
+    // A waiting request then finds the connection closed.
     this.#goOn();
   }
 
@@ -88,9 +88,9 @@ export class Liveness {
   }
 
   /**
-   * Call this before each request. After a long silence the connection may be dead: nobody tells a client that was
-   * frozen, or that had nothing to send. Returns a promise if the request must wait. It resolves once the member has
-   * answered a ping, or counts as lost.
+   * Call this before each request. After a long silence the connection may be dead: a client that was paused or idle
+   * would not have noticed. Returns a promise if the request must wait. It resolves once the member has responded to a
+   * ping, or counts as lost.
    */
   proof(): Promise<void> | undefined {
     const now = this.#o.clock.now();

@@ -1,14 +1,14 @@
-/** The errors of calls to an etcd. */
+/** Maps the gRPC status of a call to a real etcd to a `StoreError`. */
 import { messageOf, outcomeWithoutAnswer, StoreError } from "../../base/errors.ts";
 import { percentDecoded } from "../../protocol/etcd/framing.ts";
 import { errorOf, GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Headers } from "../../transport/http-exchange.ts";
 
-/** The error of a call that has ended; `undefined` if the call has succeeded. */
+/** The error of a completed call, or `undefined` if it succeeded. */
 export function endOfCall(status: number, fields: Headers): StoreError | undefined {
   const code = fields["grpc-status"];
   if (code === undefined) {
-    // A proxy has answered, or the answer was cut off.
+    // A proxy responded, or the response was truncated.
     const message = `quorate: the connection was lost: an answer that is not gRPC's (HTTP status ${status})`;
     return new StoreError("CONNECTION_LOST", { outcome: "unknown", message });
   }
@@ -16,9 +16,9 @@ export function endOfCall(status: number, fields: Headers): StoreError | undefin
 }
 
 /**
- * The error for an answer that is too large, or that this client cannot decode, perhaps because etcd is newer. A write
- * with such an answer was applied. `error` comes from decoding. Catch it inside the callback that gets the bytes: an
- * error thrown out of that callback ends the program.
+ * The error for a response that is too large, or that this client cannot decode, perhaps because etcd is newer. A write
+ * with such a response was applied. `error` comes from decoding. Catch it inside the data callback, because an error
+ * thrown out of that callback crashes the process.
  */
 export function unreadable(error: unknown, isRead: boolean): StoreError {
   const outcome = outcomeWithoutAnswer(isRead, "answered");

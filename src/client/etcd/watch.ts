@@ -1,4 +1,4 @@
-/** A watch stream of a real etcd, with the interface of quorate's own. */
+/** Adapts a real etcd's watch stream to quorate's `WatchStream` interface. */
 import { StoreError } from "../../base/errors.ts";
 import {
   WATCH_WINDOW_BYTES,
@@ -19,7 +19,7 @@ export interface EtcdWatchHost {
   readonly request: (path: string) => HttpCall;
   readonly heard: () => void;
   readonly seen: (header: ResponseHeader) => void;
-  /** Asks the member for a header with its newest revision. */
+  /** Requests a header with the member's current revision. */
   readonly newestHeader: () => Promise<ResponseHeader>;
   readonly logIn: () => Promise<void>;
   readonly ended: () => void;
@@ -29,7 +29,7 @@ const PLAIN = {
   ...{ watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
 } as const;
 
-/** True if etcd reports progress only after it has sent the events: since 3.4.31, 3.5.13 and 3.6. */
+/** True if etcd sends a progress notification only after the events that it covers: since 3.4.31, 3.5.13 and 3.6. */
 function tellsProgress(version: string): boolean {
   const [major = 0, minor = 0, patch = 0] = version.split(/[.-]/).map(Number);
   if (major !== 3 || minor > 5) return true;
@@ -45,9 +45,9 @@ export class EtcdWatch implements WatchStream {
   readonly #messages: MessageDeframer;
   #call: HttpCall | undefined;
   #waiting: WatchRequest[] = [];
-  /** True while the next request must wait for an answer to the last one. */
+  /** True while the next request must wait for the response to the previous one. */
   #isBusy = false;
-  /** etcd's newest revision when the newest watcher was requested. Undefined if that request named a start revision. */
+  /** etcd's current revision when the latest watcher was requested. Undefined if that request had a start revision. */
   #after: ResponseHeader | undefined;
   /** The highest start revision of a watcher on this stream. 0 once an event shows that the store has reached it. */
   #start = 0;
@@ -100,8 +100,8 @@ export class EtcdWatch implements WatchStream {
   }
 
   /**
-   * etcd does not answer a progress request as long as the watcher's start revision is higher than the store's newest
-   * revision. Such a watcher cannot have missed anything, so we answer the request ourselves.
+   * etcd does not respond to a progress request while the watcher's start revision is higher than the store's current
+   * revision. Such a watcher cannot have missed anything, so we synthesize the response.
    */
   #askProgress(): void {
     const { version, newestHeader } = this.#host;
@@ -128,17 +128,17 @@ export class EtcdWatch implements WatchStream {
   }
 
   /**
-   * If a watcher has no start revision, etcd does not say where the watcher starts. The first answer has only the
-   * store's newest revision, and etcd may not have sent the event of that revision yet. If the connection is then lost,
-   * and the client resumes with the next revision, it misses the event. So the client first asks for the newest revision,
+   * If a watcher has no start revision, etcd does not report where it starts. The first response has only the store's
+   * current revision, and etcd may not have sent the event of that revision yet. If the connection is then lost, and
+   * the client resumes from the next revision, it misses the event. So the client first requests the current revision,
    * and starts the watcher right after it.
    *
-   * All other requests wait until etcd has confirmed the watcher. One of them may ask for progress, and etcd would
-   * answer that too early, before it has sent the watcher's events.
+   * All other requests wait until etcd has confirmed the watcher. One of them may be a progress request, and etcd would
+   * respond to that too early, before it has sent the watcher's events.
    */
   async #create(create: Create): Promise<void> {
     if (create.resumed === true) {
-      // etcd has no `resumed` option. Refuse it, as an older quorate member does.
+      // etcd has no `resumed` option. Reject it, as an older quorate member does.
       this.#later(new StoreError("INVALID_REQUEST"));
       return;
     }
@@ -217,8 +217,8 @@ export class EtcdWatch implements WatchStream {
   }
 
   /**
-   * If the token has expired, logs in again. Then it ends the stream with `CONNECTION_LOST`, so that the client reopens
-   * the watch.
+   * If the auth token has expired, authenticates again. Then it ends the stream with `CONNECTION_LOST`, so that the
+   * client reopens the watch.
    */
   #refused(error: StoreError): void {
     if (!isTokenOver(error)) {

@@ -2,8 +2,8 @@
 import { type Clock, steady, type Timer } from "../clock.ts";
 
 /**
- * Angular (zone.js) replaces the global timers, and keeps the browser's own under other names. It waits with some work
- * until no timer is left, and a client always has one. So the client takes the browser's own.
+ * Angular (zone.js) patches the global timers, and keeps the native ones under other names. It defers some work until
+ * no timer is pending, and a client always has one. So the client uses the native timers.
  */
 function unwatched<T>(name: string, found: T): T {
   return Reflect.get(globalThis, `__zone_symbol__${name}`) ?? found;
@@ -11,9 +11,12 @@ function unwatched<T>(name: string, found: T): T {
 const setTimeout = unwatched("setTimeout", globalThis.setTimeout);
 const clearTimeout = unwatched("clearTimeout", globalThis.clearTimeout);
 
-/** Browsers fire timers with a longer wait at once. So such a wait is split. */
+/** Browsers fire timers with a longer delay at once, so such a delay is split. */
 const LONGEST_MS = 2 ** 31 - 1;
-/** If the wall clock jumps ahead by more than this, the machine has probably slept: corrections are usually smaller. */
+/**
+ * If the wall clock jumps ahead by more than this, the computer has probably slept: clock corrections are usually
+ * smaller.
+ */
 const PAUSE_MS = 1_000;
 
 export class WebClock implements Clock {
@@ -23,8 +26,8 @@ export class WebClock implements Clock {
   #pausedMs = 0;
 
   /**
-   * In most browsers `performance.now()` stands still while the machine sleeps, but leases go on. So the time by which
-   * the wall clock jumped ahead counts too.
+   * In most browsers `performance.now()` pauses while the computer sleeps, but leases keep expiring. So forward jumps
+   * of the wall clock count too.
    */
   now(): number {
     const now = performance.now();
@@ -66,7 +69,8 @@ export class WebClock implements Clock {
 }
 
 /**
- * Browsers have no `setImmediate`, and may delay timers of 0 ms by 4 ms. A message comes at once, also in hidden tabs.
+ * Browsers have no `setImmediate`, and may clamp timers of 0 ms to 4 ms. A message is delivered at once, also in hidden
+ * tabs.
  */
 function deferrer(): (callback: () => void) => void {
   if (typeof setImmediate === "function") return (callback) => void setImmediate(callback);

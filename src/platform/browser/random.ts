@@ -1,4 +1,4 @@
-/** Random numbers of the Web Crypto API. They also work on pages without HTTPS. */
+/** Random numbers from the Web Crypto API. They also work without HTTPS. */
 import type { Random } from "../random.ts";
 
 export const webRandom: Random = {

@@ -1,7 +1,7 @@
 import { type Clock, steady, type Timer } from "../clock.ts";
 import { clearImmediate, clearTimeout, now, setImmediate, setTimeout, wallNow } from "./real-time.ts";
 
-/** Node.js fires timers with a longer wait at once. So such a wait is split. */
+/** Node.js fires timers with a longer delay at once, so such a delay is split. */
 export const LONGEST_MS: number = 2 ** 31 - 1;
 /** If a callback is later than this, sockets are read first. */
 const LATE_MS = 5;
@@ -32,7 +32,8 @@ export class NodeClock implements Clock {
       const left = due - this.now();
       if (left > 0) arm(left);
       else if (left > -LATE_MS) callback();
-      // Node.js runs timers before it reads sockets, and the answer that the callback waits for may be there.
+      // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
+      // arrived.
       else afterArrivals = setImmediate(callback);
     };
     arm(ms);

@@ -2,14 +2,14 @@
  * The lock on a data directory. Node.js cannot lock files, but LevelDB can, so `lock/` is an empty database that stays
  * open.
  *
- * The system's lock belongs to a process, and ends as soon as the process closes any descriptor of the lock file.
- * LevelDB does that when it refuses to open a database twice. So `lockDirectory` checks in this order:
+ * The OS lock belongs to a process, and is released as soon as the process closes any descriptor of the lock file.
+ * LevelDB does that when it rejects a second open of a database. So `lockDirectory` checks in this order:
  * 1. Is the directory open in this thread? All copies of this package in the thread share one list.
  * 2. Does the process that `lock/owner` names still have the lock file open? Then do not touch the file.
- * 3. Open `lock/`, which keeps other processes away. Threads that do this at the same moment share one database.
- * 4. Open `lock/threads/`, which keeps these threads apart.
+ * 3. Open `lock/`, which excludes other processes. Threads that do this concurrently share one database.
+ * 4. Open `lock/threads/`, which excludes these other threads.
  *
- * On Windows, the lock is an open handle that is not shared. Nobody else can open the file, so step 2 is not needed.
+ * On Windows, the lock is an exclusive file handle. Nobody else can open the file, so step 2 is not needed.
  */
 import fs from "node:fs";
 import { readdir, readFile, realpath, rm, stat, writeFile } from "node:fs/promises";
@@ -23,11 +23,11 @@ export const LOCK = "lock";
 /** The file that LevelDB locks in each database. */
 const LOCK_FILE = "LOCK";
 /**
- * The file with the id of the last process that had the lock. Closing the lock does not delete it, because by then its
- * path may lead to another member's lock.
+ * The file with the pid of the last lock holder. Releasing the lock does not delete it, because by then its path may
+ * lead to another member's lock.
  */
 const OWNER = "owner";
-/** How often to replace a damaged `lock/`. Other processes may try the same at the same moment. */
+/** How often to try replacing a corrupt `lock/`. Other processes may try the same concurrently. */
 const ATTEMPTS = 5;
 
 /** With `multithreading`, all threads of this process get the same database. */
@@ -45,15 +45,15 @@ const openHere: Set<string> = shared[OPEN_HERE];
 export interface DirectoryLock extends DiskLock {
   /** The real path of the directory. */
   readonly directory: string;
-  /** False if somebody has moved or deleted the directory. */
+  /** False if the directory was moved or deleted. */
   isInPlace(): boolean;
 }
 
-/** Takes the lock of an existing directory. Throws `DATA_DIR_IN_USE`. */
+/** Acquires the lock of an existing directory. Throws `DATA_DIR_IN_USE`. */
 export async function lockDirectory(root: string, open: OpenLock): Promise<DirectoryLock> {
-  // LevelDB compares paths to find out whether a database is open, so use the real path.
+  // LevelDB compares paths to detect whether a database is open, so use the real path.
   const directory = await realpath(root);
-  // Keep the directory open. If somebody deletes it, no new directory can get its inode.
+  // Keep the directory open. If it is deleted, no new directory can reuse its inode.
   const descriptor = fs.openSync(directory, "r");
   const { dev, ino } = fs.fstatSync(descriptor, { bigint: true });
   const id = `${dev}:${ino}`;
@@ -85,7 +85,7 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
     if (holder !== undefined) throw inUse(holder === process.pid ? OWN : otherProcess(`process ${holder}`));
     held.push(await openLock(open, path, true));
     held.push(await openLock(open, join(path, "threads"), false));
-    // The system's lock works without this file, so a full disk is no reason to refuse.
+    // The OS lock works without this file, so a full disk is no reason to fail.
     await writeFile(owner, String(process.pid), { mode: 0o600 }).catch(() => {});
     return { directory, isInPlace, close };
   } catch (error) {
@@ -116,7 +116,7 @@ async function openLock(open: OpenLock, path: string, multithreading: boolean): 
       // Windows reports a missing file in the user's language, so there any failure may be corruption.
       const isDamaged = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "damaged");
       if (!isDamaged || attempt === ATTEMPTS) throw error;
-      // A power cut may have damaged this database. Make it anew, but keep the file that others may have locked.
+      // A power loss may have corrupted this database. Recreate it, but keep the file that others may have locked.
       for (const name of await readdir(path)) {
         if (name !== LOCK_FILE) await rm(join(path, name), { recursive: true, force: true });
       }
@@ -124,7 +124,7 @@ async function openLock(open: OpenLock, path: string, multithreading: boolean): 
   }
 }
 
-/** The process that `owner` names, if it still has the lock file open. Only Linux can tell. */
+/** The process that `owner` names, if it still has the lock file open. This works only on Linux. */
 async function holderOf(file: string, owner: string): Promise<number | undefined> {
   const pid = Number(await readFile(owner, "utf8").catch(() => ""));
   const found = await stat(file, { bigint: true }).catch(() => undefined);

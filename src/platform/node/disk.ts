@@ -1,8 +1,9 @@
 /**
- * LevelDB databases and small files below one directory.
+ * The Node.js disk: LevelDB databases and small files below one directory.
  *
- * While a database is open, LevelDB begins new log files without syncing their directory. Their names survive a power
- * cut only where the first fsync of a file also keeps its name: on Linux, on ext4, xfs and btrfs (docs/operations/platforms.md).
+ * While a database is open, LevelDB creates new log files without syncing their directory. Their directory entries
+ * survive a power loss only where the first fsync of a file also persists its entry: on Linux, on ext4, xfs and btrfs
+ * (docs/operations/platforms.md).
  */
 
 import { close, constants, fdatasync, fstat, fsync, ftruncate, open, read, write } from "node:fs";
@@ -33,13 +34,13 @@ import { isInContainer, requireMounted } from "./mounts.ts";
 import { setImmediate } from "./real-time.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
 
-/** Loads LevelDB only when it is needed: no bundle can include its native code, and clients do not use it. */
+/** Loads LevelDB lazily: no bundle can include its native code, and clients do not use it. */
 async function loadLevel(): Promise<typeof level> {
   try {
     return await import("level");
   } catch (cause) {
     try {
-      // In a single executable file, `import` finds only what is in the file.
+      // In a single executable application, `import` finds only what is embedded in the file.
       return requireFrom(import.meta.url)("level");
     } catch {
       const advice = 'in a bundle: install it beside the bundle; in Next.js: set serverExternalPackages: ["quorate"]';
@@ -51,7 +52,7 @@ async function loadLevel(): Promise<typeof level> {
   }
 }
 
-/** Methods that `level` has in Node.js, and that its types leave out. */
+/** Methods that `level` has in Node.js, but that its types omit. */
 type LevelStore = level.Level<Uint8Array, Uint8Array> & {
   approximateSize(start: Uint8Array, end: Uint8Array): Promise<number>;
   compactRange(start: Uint8Array, end: Uint8Array): Promise<void>;
@@ -70,8 +71,8 @@ async function openStore(directory: string, { writeBufferBytes, ...options }: St
     compression: false,
     writeBufferSize: writeBufferBytes ?? WRITE_BUFFER_BYTES,
   } as object) as LevelStore;
-  // Open the database now. Otherwise the library does so in the next turn. If a database is opened twice, its lock can
-  // get lost (directory-lock.ts).
+  // Open the database now. Otherwise the library does so in the next event loop iteration. If a database is opened
+  // twice, its lock can get lost (directory-lock.ts).
   await store.open();
   return store;
 }
@@ -95,7 +96,7 @@ const READ_AHEAD_BYTES = 64 << 10;
 /** ext2 to ext4, xfs and btrfs. */
 const TRUSTED_FILE_SYSTEMS: ReadonlySet<number> = new Set([0xef53, 0x58465342, 0x9123683e]);
 
-/** Whether new log files of LevelDB survive a power cut on this file system. `type` comes from `statfs`. */
+/** Whether LevelDB's new log files survive a power loss on this file system. `type` comes from `statfs`. */
 export function isTrustedFileSystem(type: number): boolean {
   return TRUSTED_FILE_SYSTEMS.has(type);
 }
@@ -108,8 +109,8 @@ const ACCESS_ADVICE = isWindows
   : "Root can give the data directory to the member's user, with `chown -R`";
 
 /**
- * `details.reason` of a new `DISK_FAILED` is "damaged" or "failed". LevelDB passes on only the system's text, and
- * Windows translates it. An error in another language than English counts as "failed".
+ * `details.reason` of a new `DISK_FAILED` is "damaged" or "failed". LevelDB passes on only the OS error message, and
+ * Windows localizes it. An error in a language other than English counts as "failed".
  */
 function diskError(error: unknown, what: string, path: string): StoreError {
   if (StoreError.is(error)) return error;
@@ -145,7 +146,7 @@ function diskError(error: unknown, what: string, path: string): StoreError {
     });
   }
   const advice = /EACCES|EPERM|Permission denied|Access is denied/i.test(text) ? `. ${ACCESS_ADVICE}` : "";
-  // A missing file is damage too: LevelDB's manifest names it.
+  // A missing file is corruption too, because LevelDB's manifest names it.
   if (/Corruption|No such file|does not exist|ENOENT|cannot find the (file|path)/.test(text)) damaged = true;
   return new StoreError("DISK_FAILED", {
     cause: error,
@@ -155,7 +156,7 @@ function diskError(error: unknown, what: string, path: string): StoreError {
   });
 }
 
-/** Throws the errors of `run` as `diskError`s. */
+/** Rethrows the errors of `run` as `diskError`s. */
 async function explained<T>(what: string, path: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run();
@@ -165,8 +166,8 @@ async function explained<T>(what: string, path: string, run: () => Promise<T>): 
 }
 
 /**
- * If root has opened the directory of another user, gives the new files to that user. Otherwise the member could not
- * start again as that user.
+ * If root has opened another user's directory, chowns the new files to that user. Otherwise the member could not
+ * restart as that user.
  */
 async function giveBack(directory: string): Promise<void> {
   if (process.geteuid?.() !== 0) return;
@@ -184,22 +185,22 @@ const OWN_FILE = 0o600;
 const OTHERS = 0o077;
 const FILES_AT_ONCE = 8;
 
-/** Windows controls access with lists, not with modes. Node.js reports every file there as open to all users. */
+/** Windows controls access with ACLs, not with modes. Node.js reports every file there as open to all users. */
 const isOpenToOthers = (mode: number): boolean => !isWindows && (mode & OTHERS) !== 0;
 
 const removeTree = (path: string): Promise<void> => retryWhileInUse(() => rm(path, { recursive: true, force: true }));
 const move = (from: string, to: string): Promise<void> => retryWhileInUse(() => rename(from, to));
 
 /**
- * Returns the bytes in a database's directory. Also closes its files to other users, because LevelDB does not set their
- * modes.
+ * Returns the size of a database's directory, in bytes. Also makes its files private, because LevelDB does not set
+ * their modes.
  */
 async function measure(directory: string): Promise<number> {
   const sizeOf = async (name: string): Promise<number> => {
     const path = join(directory, name);
     // LevelDB may have deleted the file meanwhile.
     const found = await stat(path).catch(() => undefined);
-    // A directory in it is a database of its own.
+    // A subdirectory is a separate database.
     if (!found?.isFile()) return 0;
     // A file of another user stays as it is.
     if (isOpenToOthers(found.mode)) await chmod(path, OWN_FILE).catch(() => {});
@@ -207,7 +208,7 @@ async function measure(directory: string): Promise<number> {
   };
   const names = await readdir(directory).catch(() => []);
   let total = 0;
-  // A few at a time: the threads wake up less often, and a write to the log still waits only for a moment.
+  // A few at a time: the threads wake up less often, and a WAL write still waits only briefly.
   for (let at = 0; at < names.length; at += FILES_AT_ONCE) {
     for (const size of await Promise.all(names.slice(at, at + FILES_AT_ONCE).map(sizeOf))) total += size;
   }
@@ -220,19 +221,19 @@ async function keepPrivate(directory: string): Promise<void> {
 }
 
 /**
- * LevelDB would open without a log that it cannot read, and then delete the log
+ * LevelDB would skip a log file that it cannot read, and then delete it
  * (findings/leveldb-deletes-a-log-that-it-cannot-open.sh).
  */
 async function requireReadableLogs(directory: string): Promise<void> {
   for (const name of (await readdir(directory)).filter((each) => each.endsWith(".log"))) {
     await readFile(join(directory, name)).catch(async (error) => {
-      // If the log is gone, another process uses the database, and LevelDB says so.
+      // If the log file is gone, another process uses the database, and LevelDB reports that.
       if ((await readdir(directory)).includes(name)) throw error;
     });
   }
 }
 
-/** Throws if the path cannot be read, because it may exist. */
+/** Throws if the path is inaccessible, because it may exist. */
 const exists = (path: string): Promise<boolean> =>
   access(path).then(
     () => true,
@@ -324,7 +325,7 @@ class NodeWriter implements DatabaseWriter {
   }
 }
 
-/** Long calls run one at a time: Node.js has only four threads for disk calls, and a write must find a free one. */
+/** Long calls run one at a time: Node.js has only four threads for disk I/O, and a write must find a free one. */
 let longCalls: Promise<unknown> = Promise.resolve();
 
 function afterLongCalls<T>(run: () => Promise<T>): Promise<T> {
@@ -478,7 +479,7 @@ class NodeFile implements DiskFile {
   }
 
   sync(): Promise<void> {
-    // The size of the file does not change, so its data is enough.
+    // The size of the file does not change, so fdatasync is enough.
     return this.#run("syncing", (done) => fdatasync(this.#fd, done));
   }
 
@@ -492,7 +493,7 @@ class NodeFile implements DiskFile {
 
   #run<T>(what: string, begin: (done: (error: Error | null, value?: T) => void) => void): Promise<T> {
     return new Promise((resolve, reject) => {
-      // The descriptor of a closed file may belong to another file by now.
+      // The descriptor of a closed file may have been reused for another file.
       if (this.#closed) {
         reject(diskError(new Error("the file is closed"), what, this.#path));
         return;
@@ -510,7 +511,7 @@ export class NodeDisk implements Disk {
 
   /** Touches nothing on disk. The first write creates the directory. */
   constructor(root: string, log: Logger = silent) {
-    // The program may change its working directory.
+    // The application may change its working directory.
     this.#root = resolve(root);
     this.#log = log;
   }
@@ -534,7 +535,7 @@ export class NodeDisk implements Disk {
       return {
         close: async () => {
           this.#lock = undefined;
-          // Some file systems know no owners.
+          // Some file systems do not support ownership.
           if (lock.isInPlace()) await giveBack(lock.directory).catch(() => {});
           await lock.close();
         },
@@ -549,7 +550,7 @@ export class NodeDisk implements Disk {
     return explained("opening", path, async () => {
       const directory = this.#at(path);
       if (options.create) await this.#createDatabase(path, directory);
-      // Check this first, because LevelDB would report a missing CURRENT file as damage.
+      // Check this first, because LevelDB would report a missing CURRENT file as corruption.
       if (!(await exists(join(directory, "CURRENT")))) {
         throw new StoreError("DISK_FAILED", {
           message: `quorate: ${path} holds no database (its CURRENT file is missing)`,
@@ -588,7 +589,7 @@ export class NodeDisk implements Disk {
       const directory = this.#at(path);
       const names = await readdir(directory);
       if (names.some((name) => name.endsWith(".ldb"))) return undefined;
-      // As long as there is no table, the newest log has all records.
+      // As long as there is no table, the newest log file has all records.
       const log = names
         .filter((name) => name.endsWith(".log"))
         .sort()
@@ -687,8 +688,8 @@ export class NodeDisk implements Disk {
   }
 
   /**
-   * Throws if the data directory was moved or deleted. LevelDB would still write to the old path, where another member
-   * may be by now.
+   * Throws if the data directory was moved or deleted. LevelDB would still write to the old path, which another member
+   * may use by now.
    */
   readonly #requireInPlace = (): void => {
     if (this.#lock === undefined || this.#lock.isInPlace()) return;
@@ -706,7 +707,7 @@ export class NodeDisk implements Disk {
       // Only warn, like etcd: the directory may be shared on purpose.
       this.#log.warn({ path: this.#root }, "other users can look into the data directory: chmod 700 closes it");
     }
-    // Node.js cannot tell the file system on Windows.
+    // Node.js cannot detect the file system type on Windows.
     if (isWindows) return;
     if (process.platform === "darwin") {
       const risk =
@@ -745,10 +746,10 @@ export class NodeDisk implements Disk {
     await syncDirectory(dirname(directory));
   }
 
-  /** Creates the missing directories from the top, and syncs the parent of each. */
+  /** Creates the missing directories from the top, and fsyncs the parent of each. */
   async #makeDirectories(full: string): Promise<void> {
     if (await exists(full)) return;
-    // Somebody has moved the data directory since this call began. Make no new one at the old place.
+    // The data directory was moved since this call began. Do not create a new one at the old path.
     if (full === this.#root) this.#requireInPlace();
     const parent = dirname(full);
     if (parent !== full) await this.#makeDirectories(parent);

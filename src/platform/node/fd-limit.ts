@@ -1,4 +1,4 @@
-/** How many files and sockets this process may have open. */
+/** File descriptor limits: how many files and sockets this process may have open. */
 import { readdirSync, readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import type { Socket } from "node:net";
@@ -9,15 +9,15 @@ const FEW = 1_024;
 
 let limit: number | undefined;
 
-/** `Infinity` if there is no limit. Node.js raises its limit when it starts, so the shell may show a lower one. */
+/** `Infinity` if there is no limit. Node.js raises its soft limit at startup, so the shell may show a lower one. */
 export function descriptorLimit(): number {
   limit ??= fromProc("limits", /^Max open files +(\d+)/m) ?? fromReport() ?? Number.POSITIVE_INFINITY;
   return limit;
 }
 
 /**
- * A number that Linux tells about this process. Undefined on other systems, and if the program may not read it
- * (`node --permission`).
+ * Reads a number about this process from Linux's /proc. Undefined on other systems, and if the application may not read
+ * it (`node --permission`).
  */
 export function fromProc(file: "limits" | "status", pattern: RegExp): number | undefined {
   try {
@@ -28,7 +28,10 @@ export function fromProc(file: "limits" | "status", pattern: RegExp): number | u
   }
 }
 
-/** Used if /proc names no limit. It takes ten milliseconds or more. Undefined if there is no limit, as on Windows. */
+/**
+ * The fallback if /proc names no limit. It takes ten milliseconds or more. Undefined if there is no limit, as on
+ * Windows.
+ */
 function fromReport(): number | undefined {
   const report: { readonly userLimits?: { readonly open_files?: { readonly soft?: unknown } } } =
     process.report.getReport();
@@ -37,7 +40,7 @@ function fromReport(): number | undefined {
 }
 
 /**
- * A socket's descriptor. The system gives a new socket the lowest free number, so all lower ones are in use. Undefined
+ * A socket's file descriptor. The OS gives a new socket the lowest free number, so all lower ones are in use. Undefined
  * on Windows.
  */
 export function descriptorOf(socket: Socket): number | undefined {
@@ -46,14 +49,14 @@ export function descriptorOf(socket: Socket): number | undefined {
   return typeof handle.fd === "number" && handle.fd >= 0 ? handle.fd : undefined;
 }
 
-/** How many files and sockets this process has open; 0 where the system does not say. */
+/** How many files and sockets this process has open, or 0 where the OS does not report it. */
 export async function openDescriptors(): Promise<number> {
   const open = await readdir("/proc/self/fd").catch(() => []);
   // One of them is the open directory itself.
   return Math.max(0, open.length - 1);
 }
 
-/** Warns if this process may open only few files and sockets. `kept` of them are reserved for the member itself. */
+/** Warns if the file descriptor limit is low. `kept` descriptors are reserved for the member itself. */
 export function reportFewDescriptors(log: Logger, kept: number): void {
   const most = descriptorLimit();
   if (most >= FEW) return;

@@ -1,4 +1,4 @@
-/** Single files outside data directories, such as snapshots. Also how every file is synced, and how text is read. */
+/** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
 import { createReadStream, fsync, readFileSync } from "node:fs";
 import { open, rename, rm, stat } from "node:fs/promises";
@@ -8,16 +8,16 @@ import { isError, StoreError } from "../../base/errors.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
 
 const READ_BYTES = 256 << 10;
-/** Only the owner may read the file, because a snapshot has every key. */
+/** Only the owner may read the file, because a snapshot contains every key. */
 const OWNERS = 0o600;
 
 /**
- * Syncs an open file. Do not call `sync` or `datasync` of a `FileHandle`: Yarn Plug'n'Play replaces `node:fs/promises`,
- * and its handles throw "Method not implemented".
+ * Fsyncs an open file. Do not call `sync` or `datasync` of a `FileHandle`: Yarn Plug'n'Play replaces
+ * `node:fs/promises`, and its handles throw "Method not implemented".
  */
 const sync: (descriptor: number) => Promise<void> = promisify(fsync);
 
-/** How a file system on Windows says that it cannot sync a directory, or that this user may not. */
+/** The errors with which a Windows file system reports that it cannot sync a directory, or that this user may not. */
 const NO_DIRECTORY_SYNC: ReadonlySet<string | undefined> = new Set([
   "EISDIR",
   "EPERM",
@@ -28,8 +28,8 @@ const NO_DIRECTORY_SYNC: ReadonlySet<string | undefined> = new Set([
 ]);
 
 /**
- * Makes the names in a directory durable. Windows does not document this for directories, and not every file system
- * there supports it. So on Windows, only a failure of the disk is an error.
+ * Makes a directory's entries durable. Windows does not document this for directories, and not every file system there
+ * supports it. So on Windows, only a disk failure is an error.
  */
 export async function syncDirectory(path: string): Promise<void> {
   try {
@@ -40,7 +40,7 @@ export async function syncDirectory(path: string): Promise<void> {
 }
 
 export async function syncFile(path: string): Promise<void> {
-  // Windows syncs only a handle that may write. Other systems open a directory only for reading.
+  // Windows syncs only a writable handle. Other systems open a directory only for reading.
   const file = await open(path, isWindows ? "r+" : "r");
   try {
     await sync(file.fd);
@@ -50,8 +50,7 @@ export async function syncFile(path: string): Promise<void> {
 }
 
 /**
- * The text that somebody has written by hand. Editors on Windows put a byte order mark in front of it, and PowerShell's
- * `>` writes UTF-16.
+ * Decodes a hand-written text file. Editors on Windows prepend a byte order mark, and PowerShell's `>` writes UTF-16.
  */
 export function textOf(bytes: Uint8Array): string {
   const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
@@ -75,9 +74,9 @@ export async function* readFilePieces(path: string): AsyncGenerator<Uint8Array, 
 }
 
 /**
- * Writes `<path>.part`, syncs it, calls `check`, and only then renames the file to `path`. If one of these steps fails,
- * an older file at `path` stays as it was. Throws `DISK_FAILED`, also if `path` is a device or a pipe: the new file
- * would replace `/dev/stdout` for the whole machine.
+ * Writes a file atomically: writes `<path>.part`, fsyncs it, calls `check`, and only then renames it to `path`. If one
+ * of these steps fails, an older file at `path` stays as it was. Throws `DISK_FAILED`, also if `path` is a device or a
+ * pipe: the new file would replace `/dev/stdout` for the whole host.
  */
 export async function writeFileWhole(
   path: string,

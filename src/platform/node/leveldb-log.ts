@@ -1,8 +1,8 @@
 /**
- * Reads the records of a LevelDB database from its log file. If LevelDB opened the database instead, it would first
- * write all records again, as tables. The format is LevelDB's (doc/log_format.md): batches of records, cut into parts,
- * so that no part crosses the end of a block. Each part has a head. This file does not verify LevelDB's checksums, so
- * the caller must check the bytes against a checksum of its own.
+ * Reads the records of a LevelDB database directly from its log file. Opening the database instead would first rewrite
+ * all records as tables. The format is LevelDB's (doc/log_format.md): batches of records, split into fragments so that
+ * none crosses a block boundary. Each fragment has a header. This file does not verify LevelDB's checksums, so the
+ * caller must check the bytes against its own checksum.
  */
 import { closeSync, openSync, readSync } from "node:fs";
 import { EMPTY, get32 } from "../../base/bytes.ts";
@@ -10,14 +10,14 @@ import type { DatabaseLog } from "../disk.ts";
 
 const BLOCK_BYTES = 32_768;
 const PART_HEAD_BYTES = 7;
-/** Each batch begins with its sequence and the count of its operations. */
+/** Each batch begins with its sequence number and the count of its operations. */
 const BATCH_HEAD_BYTES = 12;
 const PUT = 1;
 /** Enough bytes for the start of any record: its type, its key, and the lengths of key and value. */
 const LOOK_BYTES = 64;
-/** A search reads this many bytes at a time, because they may have many short records. */
+/** A scan reads this many bytes at a time, because they may contain many short records. */
 const PAGE_BYTES = 16 << 10;
-/** About how many records one call of `findSome` finds. That takes a few milliseconds. */
+/** About how many records one call of `findSome` indexes. That takes a few milliseconds. */
 const STEP_RECORDS = 1_000;
 
 export class LevelDbLog implements DatabaseLog {
@@ -25,10 +25,10 @@ export class LevelDbLog implements DatabaseLog {
   readonly #file: string;
   #fd: number | undefined;
   #firstKey: Uint8Array = EMPTY;
-  /** For each record, in the order of the keys: where its value begins in the file, and how long it is. */
+  /** For each record, in key order: the file offset of its value, and the value's length. */
   #places = new Uint32Array(64);
   #count = 0;
-  /** Where the first batch begins that is not in `#places` yet. */
+  /** The offset of the first batch that is not in `#places` yet. */
   #next = PART_HEAD_BYTES;
 
   constructor(file: string, bytes: number) {
@@ -50,7 +50,7 @@ export class LevelDbLog implements DatabaseLog {
     this.#fd = undefined;
   }
 
-  /** Finds the next records, so that a later read need not search for them. Returns false at the end of the log. */
+  /** Indexes the next records, so that a later read need not scan for them. Returns false at the end of the log. */
   findSome(): boolean {
     let page: Uint8Array = EMPTY;
     let pageAt = 0;
@@ -83,7 +83,7 @@ export class LevelDbLog implements DatabaseLog {
     return true;
   }
 
-  /** Notes where the value of a record is. Returns the length of the record, or `undefined` if it is not whole. */
+  /** Records the position of a record's value. Returns the length of the record, or `undefined` if it is incomplete. */
   #add(record: Uint8Array, start: number): number | undefined {
     const keyLength = numberAt(record, 1);
     const valueLength = keyLength && numberAt(record, keyLength.end + keyLength.value);
@@ -102,14 +102,14 @@ export class LevelDbLog implements DatabaseLog {
     return valueLength.end + valueLength.value;
   }
 
-  /** Keys are consecutive numbers, so the place of a record is found by counting. */
+  /** Keys are consecutive numbers, so a record's index is its distance from the first key. */
   #indexOf(key: Uint8Array): number {
     const { length } = this.#firstKey;
     if (key.length !== length) return Infinity;
     return (get32(key, length - 4) - get32(this.#firstKey, length - 4)) >>> 0;
   }
 
-  /** Up to `length` bytes of a batch, without the heads in between. Fewer if the file ends. */
+  /** Up to `length` bytes of a batch, without the fragment headers in between. Fewer if the file ends. */
   #read(at: number, length: number): Uint8Array {
     if (length === 0) return EMPTY;
     return withoutHeads(this.#readRaw(at, skip(at, length - 1) + 1 - at), at, length);
@@ -126,7 +126,7 @@ export class LevelDbLog implements DatabaseLog {
   }
 }
 
-/** The position `count` bytes later, past the heads in between. Neither position is within a head. */
+/** The position `count` bytes later, skipping the fragment headers in between. Neither position is within a header. */
 function skip(at: number, count: number): number {
   for (;;) {
     const room = BLOCK_BYTES - (at % BLOCK_BYTES);
@@ -136,16 +136,16 @@ function skip(at: number, count: number): number {
   }
 }
 
-/** The first byte of the next batch, if the last byte of the one before it is at `last`. */
+/** The offset of the next batch, if the last byte of the previous one is at `last`. */
 function nextBatch(last: number): number {
   const end = last + 1;
   const room = BLOCK_BYTES - (end % BLOCK_BYTES);
-  // LevelDB leaves the end of a block empty if no head fits. If only a head fits, it writes a part without bytes.
+  // LevelDB pads the end of a block if no header fits. If only a header fits, it writes an empty fragment.
   const head = room < PART_HEAD_BYTES ? end + room : end;
   return skip(head + PART_HEAD_BYTES - 1, 1);
 }
 
-/** Up to `length` bytes of a batch from `raw`, which the file has at `at`. */
+/** Up to `length` bytes of a batch from `raw`, which was read at file offset `at`. */
 function withoutHeads(raw: Uint8Array, at: number, length: number): Uint8Array {
   const firstRoom = BLOCK_BYTES - (at % BLOCK_BYTES);
   if (Math.min(raw.length, length) <= firstRoom) return raw.subarray(0, length);
@@ -161,7 +161,7 @@ function withoutHeads(raw: Uint8Array, at: number, length: number): Uint8Array {
   return bytes.subarray(0, filled);
 }
 
-/** A number as LevelDB writes lengths: 7 bits a byte, the lowest first. */
+/** A varint, as LevelDB encodes lengths: 7 bits per byte, the lowest first. */
 function numberAt(bytes: Uint8Array, at: number): { readonly value: number; readonly end: number } | undefined {
   let value = 0;
   for (let place = 0; place < 5; place++) {

@@ -1,8 +1,9 @@
 /**
- * Checks the tables of a LevelDB database before LevelDB opens it. LevelDB writes a checksum for each block, but the
- * binding cannot make it verify them. A wrong byte would reach readers, hide keys, or crash the process at each start.
+ * Corruption detection: verifies the tables of a LevelDB database before LevelDB opens it. LevelDB writes a checksum
+ * for each block, but the binding cannot make it verify them. A corrupt byte would reach readers, hide keys, or crash
+ * the process at each start.
  *
- * LevelDB checks its logs itself. The formats are in its doc/log_format.md and doc/table_format.md.
+ * LevelDB verifies its logs itself. The formats are in its doc/log_format.md and doc/table_format.md.
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -15,7 +16,7 @@ const PART = { whole: 1, first: 2, middle: 3, last: 4 } as const;
 const FOOTER_BYTES = 48;
 const MAGIC = 0xdb4775248b80fb57n;
 const MASK = 0xa282ead8;
-/** How many bytes to check in one turn. It takes about a millisecond. */
+/** How many bytes to verify per event loop iteration. That takes about a millisecond. */
 const SLICE_BYTES = 1 << 20;
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -23,7 +24,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 /** The size of each table, by its number. */
 type Tables = ReadonlyMap<number, number>;
 
-/** Describes the first damage, if there is any. */
+/** Describes the first corruption found, if any. */
 export async function findTableDamage(directory: string): Promise<string | undefined> {
   const manifest = await readManifest(directory);
   if (manifest === undefined) return undefined;
@@ -49,7 +50,7 @@ function tablesOf(manifest: Uint8Array): Tables {
   try {
     for (const edit of logRecords(manifest)) applyEdit(edit, tables);
   } catch {
-    // LevelDB refuses a damaged manifest, and says why.
+    // LevelDB itself rejects a corrupt manifest, and reports why.
   }
   return tables;
 }
@@ -64,7 +65,7 @@ function* logRecords(log: Uint8Array): Generator<Uint8Array> {
       const length = view.getUint16(at + 4, true);
       const type = log[at + 6]!;
       const from = at + LOG_HEAD_BYTES;
-      // Zeros fill the end of a block. An unfinished record ends the log.
+      // Zeros pad the end of a block. An incomplete record ends the log.
       if ((type === 0 && length === 0) || from + length > end) break;
       if (!matches(log.subarray(at + 6, from + length), view.getUint32(at, true))) throw new RangeError("checksum");
       if (type === PART.whole || type === PART.first) parts = [];

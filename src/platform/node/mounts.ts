@@ -2,8 +2,8 @@ import { readFile } from "node:fs/promises";
 import { StoreError } from "../../base/errors.ts";
 
 /**
- * Call this before a new member gets the directory. Throws `DISK_FAILED` if the directory belongs on a volume that the
- * machine has not mounted yet. Perhaps the volume already has a member, and a new one would hide its data.
+ * Call this before a new member uses the directory. Throws `DISK_FAILED` if the directory belongs on a volume that is
+ * not mounted yet. The volume may already hold a member's data, which a new member would hide.
  */
 export async function requireMounted(directory: string): Promise<void> {
   // Only Linux has these two files.
@@ -16,7 +16,7 @@ export async function requireMounted(directory: string): Promise<void> {
   throw new StoreError("DISK_FAILED", { message, details: { reason: "failed" } });
 }
 
-/** The place above the directory that `/etc/fstab` lists, but `/proc/self/mountinfo` does not. */
+/** The mount point above the directory that `/etc/fstab` lists, but `/proc/self/mountinfo` does not. */
 export function missingMount(directory: string, table: string, mounted: string): string | undefined {
   const column = (text: string, at: number): string[] =>
     text.split("\n").map((line) => (line.trim().split(/\s+/)[at] ?? "").replaceAll("\\040", " "));
@@ -28,7 +28,7 @@ export function missingMount(directory: string, table: string, mounted: string):
 }
 
 /**
- * Whether the directory belongs to a container, and is deleted with it. `mounted` is the text of
+ * Whether the directory is on a container's ephemeral storage, and so is deleted with it. `mounted` is the content of
  * `/proc/self/mountinfo`.
  */
 export function isInContainer(directory: string, mounted: string): boolean {
@@ -36,6 +36,6 @@ export function isInContainer(directory: string, mounted: string): boolean {
     .split("\n")
     .filter((line) => `${directory}/`.startsWith(`${line.split(" ")[4]?.replace(/\/$/, "")}/`))
     .sort((a, b) => b.split(" ")[4]!.length - a.split(" ")[4]!.length);
-  // A layer of the container, a volume without a name, or Kubernetes' `emptyDir`.
+  // An overlay layer, an anonymous volume, or Kubernetes' `emptyDir`.
   return / - overlay | \S*\/volumes\/([0-9a-f]{64}\/_data|kubernetes\.io~empty-dir)/.test(own);
 }

@@ -1,6 +1,6 @@
 /**
- * How people type `quorate` on this machine. A command that npm has installed for one project is in no folder of the
- * PATH, so they have to type `npx quorate` in the project's folder, or `node quorate` in a clone.
+ * How users invoke `quorate` on this host. A command that npm has installed for one project is not on the PATH, so they
+ * have to run `npx quorate` in the project's directory, or `node quorate` in a clone.
  */
 import { existsSync } from "node:fs";
 import { delimiter, dirname, join, resolve } from "node:path";
@@ -9,7 +9,7 @@ import { isWindows } from "./windows.ts";
 export interface OwnCommand {
   /** What to type instead of `quorate`. */
   readonly word: string;
-  /** Where this works. `undefined`: everywhere. */
+  /** The directory in which this works. `undefined`: any directory. */
   readonly folder?: string;
 }
 
@@ -20,19 +20,19 @@ export function ownCommand(): OwnCommand {
   const folder = projectFolder();
   if (folder === undefined) known = { word: "quorate" };
   else if (isClone(folder)) known = { word: "node quorate", folder };
-  // Yarn's way to install packages without `node_modules` knows no `npx`.
+  // Yarn Plug'n'Play has no `node_modules`, so `npx` does not work.
   else known = { word: process.versions.pnp === undefined ? "npx quorate" : "yarn quorate", folder };
   return known;
 }
 
-/** The whole command for any folder: `command` begins with `quorate`. */
+/** Rewrites `command`, which begins with `quorate`, so that it runs from any directory. */
 export function typedAnywhere(command: string): string {
   const { word, folder } = ownCommand();
   if (folder === undefined) return command;
   const isStart = command === "quorate cluster" && isClone(folder);
   const typed = isStart ? "npm start" : command.replace(/^quorate\b/, word);
   if (!isWindows) return `cd ${quoted(folder)} && ${typed}`;
-  // Windows PowerShell has no `&&`, and `cd` in cmd.exe stays on its drive. So the command itself names the folder.
+  // Windows PowerShell has no `&&`, and `cd` in cmd.exe stays on its drive. So the command itself names the directory.
   return typed
     .replace(/^node quorate\b/, () => `node ${quoted(join(folder, "quorate"))}`)
     .replace(/^(npm|npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(folder)}`);
@@ -51,7 +51,7 @@ function projectFolder(): string | undefined {
   const name = isWindows ? "quorate.cmd" : "quorate";
   const folders = PATH.split(delimiter).filter((dir) => !dir.includes("node_modules"));
   if (folders.some((dir) => existsSync(join(dir, name)))) return undefined;
-  // The program is a file of the project, or of a package in its `node_modules`.
+  // The entry script is a file of the project, or of a package in its `node_modules`.
   let [dir] = resolve(process.argv[1] ?? "").split(/[\\/]node_modules[\\/]/) as [string];
   while (!isClone(dir) && !existsSync(join(dir, "node_modules/.bin/quorate"))) {
     if (dirname(dir) === dir) return undefined;

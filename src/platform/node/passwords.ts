@@ -1,6 +1,6 @@
 /**
- * bcrypt in a worker thread. In Node's own thread pool, many logins would delay the log's disk writes by seconds. All
- * members of a process share the worker.
+ * Password hashing with bcrypt in a worker thread. In Node's own thread pool, many authentications would delay WAL
+ * writes by seconds. All members of a process share the worker.
  */
 // Imported under another name, because some bundles declare `createRequire` themselves.
 import { createRequire as requireFrom } from "node:module";
@@ -13,7 +13,7 @@ import { clearTimeout, setTimeout } from "./real-time.ts";
 const COST = 10;
 const IDLE_MS = 10_000;
 
-/** The worker's program. It is a string, so that it also runs from a bundle. */
+/** The worker's source code. It is a string, so that it also runs from a bundle. */
 const PROGRAM = `
 const { parentPort, workerData } = require("node:worker_threads");
 const { compareSync, hashSync } = require(workerData.bcrypt);

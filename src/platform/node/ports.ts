@@ -9,8 +9,8 @@ export function isFree(port: number, host: string): Promise<boolean> {
   });
 }
 
-// Linux gives outgoing connections ports from 32768 on. Below that, no connection can take a member's port before the
-// member listens.
+// Linux's ephemeral ports start at 32768. Below that, no outgoing connection can take a member's port before the member
+// listens.
 const LOWEST = 12_000;
 const HIGHEST = 32_000;
 

@@ -1,4 +1,4 @@
-/** Names this process for people, as `4312@web-7`. */
+/** A human-readable name for this process, such as `4312@web-7`. */
 import { hostname } from "node:os";
 
 export function processName(): string {

@@ -1,6 +1,6 @@
 /**
- * Tests may replace the global timers with fake ones that stand still. A member in the same process must still answer
- * and renew its leases, so it takes the real timers from here.
+ * The real timers. Tests may replace the global timers with fake ones that do not advance. A member in the same process
+ * must still respond and renew its leases, so it takes its timers from here.
  */
 import { performance as measured } from "node:perf_hooks";
 import * as timers from "node:timers";
@@ -16,9 +16,9 @@ export const clearTimeout: typeof timers.clearTimeout = realOf(timers.clearTimeo
 export const setImmediate: typeof timers.setImmediate = realOf(timers.setImmediate, "setImmediate");
 export const clearImmediate: typeof timers.clearImmediate = realOf(timers.clearImmediate, "clearImmediate");
 export const nextTick: typeof process.nextTick = realOf(process.nextTick, "nextTick").bind(process);
-/** Milliseconds from an arbitrary origin. */
+/** Monotonic time in milliseconds, from an arbitrary origin. */
 export const now: () => number = measured.now.bind(measured);
-/** When this process began, in milliseconds since 1970. */
+/** When this process started, as Unix time in milliseconds. */
 export const startedAt: number = measured.timeOrigin;
-/** Milliseconds since 1970. */
+/** Unix time in milliseconds. */
 export const wallNow: () => number = realOf(Date, "Date").now;

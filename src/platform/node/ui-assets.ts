@@ -1,13 +1,13 @@
-/** The member's web page, from the build. */
+/** Loads the member's web UI from the build. */
 import { readFile } from "node:fs/promises";
 import { promisify } from "node:util";
 import { brotliDecompress, gzip } from "node:zlib";
 import type { PageFile } from "../world.ts";
 
-/** Where the page is, relative to this module: the first two places are for the build, the last for the source. */
+/** Paths of the web UI's file, relative to this module: the first two are for the build, the last for the source. */
 const PLACES = ["../page.json", "../../page.json", "../../../dist/page.json"];
 
-/** Undefined if there is none, as in a program that a bundler has made. */
+/** Undefined if the file is missing, as in a bundled application. */
 export async function loadPage(): Promise<PageFile | undefined> {
   for (const place of PLACES) {
     try {

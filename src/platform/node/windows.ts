@@ -1,11 +1,11 @@
-/** What differs on Windows. docs/operations/platforms.md has the consequences for users. */
+/** Workarounds for Windows. docs/operations/platforms.md has the consequences for users. */
 import { setTimeout } from "./real-time.ts";
 
 export const isWindows: boolean = process.platform === "win32";
 
 /** The errors with which Windows rejects a rename or a removal while a file is open. */
 const IN_USE: ReadonlySet<string | undefined> = new Set(["EPERM", "EACCES", "EBUSY", "ENOTEMPTY"]);
-/** The backoff doubles from the first to the last. Together that is five seconds. */
+/** The backoff doubles from the first value to the last, five seconds in total. */
 const FIRST_BACKOFF_MS = 10;
 const LAST_BACKOFF_MS = 2_560;
 

@@ -12,7 +12,7 @@ import { NodeRandom } from "./random.ts";
 import { loadPage } from "./ui-assets.ts";
 
 export interface NodeWorldOptions {
-  /** The data directory. It is made with its first file. */
+  /** The data directory. It is created with its first file. */
   readonly dir: string;
   readonly log?: Logger | undefined;
 }
@@ -33,7 +33,7 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
   };
 }
 
-/** The machine's memory, or the container's limit. Without a limit, Node.js returns 0 or an enormous number. */
+/** The host's memory, or the container's limit. Without a limit, Node.js returns 0 or a huge number. */
 function memoryBytes(): number {
   const limit = process.constrainedMemory();
   return limit > 0 ? Math.min(limit, totalmem()) : totalmem();

@@ -1,10 +1,10 @@
 import type { Histogram } from "../../base/histogram.ts";
 
 export interface CallMetrics {
-  /** The text between Prometheus' braces. */
+  /** The Prometheus labels, as the text between the braces. */
   readonly labels: string;
   started: number;
-  /** Finished calls, by gRPC status code. */
+  /** Completed calls, by gRPC status code. */
   readonly handled: number[];
 }
 
@@ -16,7 +16,7 @@ export interface ListenerMetrics {
   /** Bytes of gRPC messages. */
   readonly receivedBytes: number;
   readonly sentBytes: number;
-  /** Answers of `/health`. */
+  /** Counts of `/health` responses. */
   readonly healthy: number;
   readonly unhealthy: number;
 }

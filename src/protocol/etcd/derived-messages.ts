@@ -1,6 +1,6 @@
 /**
- * Builds etcd's messages from quorate's tables (protocol/fields.ts), whose rows also have etcd's field numbers and
- * names.
+ * Derives etcd's protobuf messages from quorate's field tables (protocol/fields.ts), whose rows also have etcd's field
+ * numbers and names.
  */
 import { StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision } from "../../base/ids.ts";
@@ -58,7 +58,7 @@ function partFor(rows: FieldRows): Layout<never> {
   return known;
 }
 
-/** Built once for each kind, because transactions contain transactions. */
+/** Built once for each kind and cached, because transactions are recursive. */
 const byKind = new Map<unknown, MessageLayout<{ readonly kind: string }>>();
 
 export function messageOfKind<M extends { readonly kind: string }>(
@@ -109,7 +109,7 @@ function operation(name: "request" | "response", kinds: readonly string[]): Layo
   }) as Layout<never>;
 }
 
-// --- messages with code of their own ---
+// --- messages with hand-written codecs ---
 
 function rowsIn({ form }: Field<never>): FieldRows {
   return (form as { readonly rows: FieldRows }).rows;

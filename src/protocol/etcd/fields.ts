@@ -1,6 +1,6 @@
 /**
- * The fields of etcd's messages, as protobuf for gRPC and as JSON for the gateway. A message is a table of fields with
- * quorate's names, so a decoded request is quorate's own request.
+ * Field codecs for etcd's messages: protobuf for gRPC, and JSON for the gateway. A message is a table of fields with
+ * quorate's names, so a request decodes directly into quorate's own request type.
  */
 import { EMPTY } from "../../base/bytes.ts";
 import type { ClusterId, LeaseId, MemberId, Revision } from "../../base/ids.ts";
@@ -12,13 +12,13 @@ import { LENGTH, type ProtobufReader, type ProtobufWriter, tagOf, VARINT } from 
 export interface ProtobufField<T> {
   /** The value of a field that was not sent. */
   readonly absent: T;
-  /** Several elements of a list may come in one protobuf field ("packed"). */
+  /** Whether a list of this type may use protobuf's packed encoding. */
   readonly packs?: boolean;
   /** True for the default value, which is not sent. */
   isAbsent(value: T): boolean;
   /** Writes the value with its tag. A list has a tag for each element. */
   write(to: ProtobufWriter, number: number, value: T): void;
-  /** `before` is the value so far, because the elements of a list come one by one. */
+  /** `before` is the value so far, because the elements of a list arrive one by one. */
   read(from: ProtobufReader, wire: number, before: T): T;
   toJson(value: T): Json;
   /** Throws `RangeError` or `StoreError`. */
@@ -55,7 +55,7 @@ function scalar<T>({ absent, wire, write, read, toJson, fromJson, isAbsent }: Sc
 
 const U64_MAX = 0xffff_ffff_ffff_ffffn;
 
-/** Loses no digits, because `parseJson` returns long numbers as text. */
+/** Loses no precision, because `parseJson` returns long numbers as strings. */
 function wholeOf(json: Json): bigint {
   if (typeof json === "number" && Number.isInteger(json)) return BigInt(json);
   if (typeof json === "string" && /^-?\d{1,20}$/.test(json)) return BigInt(json);
@@ -74,7 +74,7 @@ function unsignedOf(json: Json): bigint {
   return value;
 }
 
-/** No counter of a store exceeds 2^53 - 1, so larger numbers are read as 2^53 - 1. */
+/** No counter of a store exceeds 2^53 - 1, so larger numbers are clamped to that. */
 function saturated(value: bigint): number {
   const number = Number(value);
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, number));
@@ -110,7 +110,7 @@ const id = { absent: 0n, wire: VARINT, write: (to: ProtobufWriter, value: bigint
 const unsignedId = scalar<bigint>({ ...id, read: (from) => from.unsignedId(), toJson: String, fromJson: unsignedOf });
 const signedId = scalar<bigint>({ ...id, read: (from) => from.signedId(), toJson: String, fromJson: signedOf });
 
-// Any number is allowed here. For an id that does not exist, the request finds nothing.
+// Any number is accepted here. A request for an id that does not exist finds nothing.
 export const revision = integer as ProtobufField<Revision>;
 export const member = unsignedId as ProtobufField<MemberId>;
 export const cluster = unsignedId as ProtobufField<ClusterId>;
@@ -148,7 +148,7 @@ const plainText: Scalar<string> = {
 };
 export const text: ProtobufField<string> = scalar(plainText);
 
-/** An address of a member. etcd's clients see `http` where quorate has `ws`. */
+/** A member's URL. etcd's clients see `http` where quorate has `ws`. */
 export const url: ProtobufField<string> = scalar({
   ...plainText,
   write: (to, value) => to.text(httpUrl(value)),
@@ -163,8 +163,8 @@ function textOf(json: Json): string {
 }
 
 /**
- * An enum: quorate's words with etcd's numbers. JSON has the words in capitals. If no word has the number 0, a 0 is
- * read as `undefined`. Any other unknown value throws the error of `refuse`.
+ * An enum: quorate's names with etcd's numbers. JSON has the names in upper case. If no name has the number 0, a 0
+ * decodes to `undefined`. Any other unknown value throws the error that `refuse` returns.
  */
 export function oneOf<W extends string>(
   numbers: Readonly<Record<W, number>>,

@@ -1,35 +1,35 @@
-/** gRPC's framing, and a few of its headers. */
+/** gRPC message framing, and a few gRPC headers. */
 import { concatBytes, copyBytes, EMPTY, encodeUtf8, put32 } from "../../base/bytes.ts";
 import { GRPC, GrpcError } from "./status.ts";
 
-/** Before each message: 1 byte for compression, 4 bytes for the length. */
+/** The prefix of each message: 1 byte for the compression flag, 4 bytes for the length. */
 export const FRONT_BYTES = 5;
 
-/** Fills in the bytes before the message. The caller has left the first `FRONT_BYTES` free for them. */
+/** Fills in the message's prefix. The caller has reserved the first `FRONT_BYTES` for it. */
 export function framed(message: Uint8Array): Uint8Array {
   message[0] = 0;
   put32(message, 1, message.length - FRONT_BYTES);
   return message;
 }
 
-/** Returns the bytes that come before a message of this length, which is then sent in parts. */
+/** Returns the prefix for a message of this length, which is then sent in chunks. */
 export function frontOf(length: number): Uint8Array {
   const front = new Uint8Array(FRONT_BYTES);
   put32(front, 1, length);
   return front;
 }
 
-/** Pays for the bytes of incomplete messages. A negative number releases them. */
+/** Memory accounting for incomplete messages. A negative number releases bytes. */
 export interface BufferAccount {
   buffer(bytes: number): void;
 }
 
-/** The memory that a part takes besides its own bytes (measured). */
+/** The memory overhead of one chunk (measured). */
 const PART_OVERHEAD = 112;
-/** `push` joins the parts only if there are more than this. */
+/** `push` joins the chunks only if there are more than this. */
 const PARTS_MIN = 1_024;
 
-/** The bytes of an incomplete message, which arrive in parts of any size. */
+/** The bytes of an incomplete message, which arrive in chunks of any size. */
 export class PartialMessage {
   readonly #account: BufferAccount | undefined;
   #parts: Uint8Array[] = [];
@@ -39,11 +39,11 @@ export class PartialMessage {
     this.#account = account;
   }
 
-  /** Keeps a copy. Joins the earlier parts if their overhead takes more memory than their bytes. */
+  /** Keeps a copy. Joins the earlier chunks if their overhead exceeds their bytes. */
   push(part: Uint8Array): void {
     const { length } = this.#parts;
     if (length > PARTS_MIN && length * PART_OVERHEAD > this.length) this.join();
-    // Not `copyBytes`: each part could keep a whole slab in memory.
+    // Not `copyBytes`: each chunk could keep a whole slab in memory.
     this.#parts.push(new Uint8Array(part));
     this.length += part.length;
     this.#account?.buffer(part.length + PART_OVERHEAD);
@@ -65,7 +65,7 @@ export class PartialMessage {
     this.length = 0;
   }
 
-  /** The first bytes: at least `FRONT_BYTES`, if there are so many. */
+  /** The first bytes: at least `FRONT_BYTES`, if that many have arrived. */
   get front(): Uint8Array {
     const [first = EMPTY] = this.#parts;
     return first.length < FRONT_BYTES ? this.join() : first;
@@ -73,8 +73,8 @@ export class PartialMessage {
 }
 
 /**
- * Finds the messages in chunks of any size. Memory grows with the bytes that arrive, not with the length that a caller
- * announces.
+ * Splits chunks of any size into messages. Memory grows with the bytes that arrive, not with the length that the sender
+ * declares.
  */
 export class MessageDeframer {
   readonly #most: number;
@@ -140,7 +140,7 @@ export function percentEncoded(text: string): string {
   }).join("");
 }
 
-/** Returns a malformed text unchanged. */
+/** Returns malformed input unchanged. */
 export function percentDecoded(text: string): string {
   try {
     return decodeURIComponent(text);
@@ -152,10 +152,10 @@ export function percentDecoded(text: string): string {
 /** The longest delay of a timer: 24 days. */
 export const LONGEST_MS: number = 2 ** 31 - 1;
 const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
-/** A caller usually ends its call itself at the timeout. If it does not, the member ends the call this much later. */
+/** A client usually cancels its own call at the timeout. If it does not, the member fails the call this much later. */
 const GRACE_MS = 100;
 
-/** Reads the header `grpc-timeout` in milliseconds. Throws `GrpcError`. */
+/** Parses the `grpc-timeout` header into milliseconds. Throws `GrpcError`. */
 export function timeoutOf(header: string | undefined): number {
   if (header === undefined) return LONGEST_MS;
   const found = /^(\d{1,8})([HMSmun])$/.exec(header);

@@ -1,4 +1,4 @@
-/** The JSON of etcd's gateway: 64-bit integers stay exact, and bytes are base64. */
+/** JSON for etcd's gateway: 64-bit integers stay exact, and bytes are base64. */
 import { decodeUtf8, fromByteString, toByteString } from "../../base/bytes.ts";
 
 export type Json = string | number | boolean | null | readonly Json[] | JsonObject;
@@ -7,8 +7,8 @@ export interface JsonObject {
 }
 
 /**
- * Finds integers that a double may round, to put them in quotes. It also matches strings, so that numbers in them are
- * skipped. A string without an end matches too. Otherwise the search would begin again at each quote in it.
+ * Finds integers that a double may round, so that they can be quoted. It also matches strings, to skip the numbers in
+ * them. An unterminated string matches too. Otherwise the search would restart at each quote in it.
  */
 const TEXT_OR_LONG_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?$)|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/gs;
 

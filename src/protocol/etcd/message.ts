@@ -5,7 +5,7 @@ import { type Json, type JsonObject, parseJson } from "./json.ts";
 import { LENGTH, ProtobufReader, ProtobufWriter, tagOf } from "./protobuf.ts";
 
 /**
- * A field's number and its content. If etcd's name is not the property's name in snake case, the name comes third. The
+ * A field's number and its codec. If etcd's name is not the property's name in snake case, the name comes third. The
  * number 0 marks a field that only quorate has. It is not sent.
  */
 export type NumberedField<V> = readonly [number: number, field: ProtobufField<V>, name?: string];
@@ -23,9 +23,9 @@ interface FieldDescriptor {
 type Properties = Record<string, unknown>;
 
 export interface Codec<T> {
-  /** Returns the message as protobuf, with `front` free bytes before it. */
+  /** Encodes the message as protobuf, with `front` bytes reserved before it. */
   encode(value: T, front?: number): Uint8Array;
-  /** The result has views of `bytes`. Throws `INVALID_REQUEST`, or etcd's error for a wrong value. */
+  /** The result contains views of `bytes`. Throws `INVALID_REQUEST`, or etcd's error for an invalid value. */
   decode(bytes: Uint8Array): T;
   toJson(value: T): JsonObject;
   /** Throws the same errors as `decode`. */
@@ -34,13 +34,13 @@ export interface Codec<T> {
 
 export class MessageLayout<T extends object> implements Layout<T> {
   readonly #blank: Properties = {};
-  /** By number, ascending. */
+  /** Sorted by field number, ascending. */
   readonly #places: readonly FieldDescriptor[];
   readonly #byNumber: (FieldDescriptor | undefined)[] = [];
   readonly #byName = new Map<string, FieldDescriptor>();
   readonly #byHand: ((to: ProtobufWriter, value: T) => void) | undefined;
 
-  /** `byHand` writes the same bytes as the table, but faster. It is for the most frequent messages. */
+  /** `byHand` is a fast path for the most frequent messages. It writes the same bytes as the table. */
   constructor(fields: ProtobufFieldsOf<T>, kind?: string, byHand?: (to: ProtobufWriter, value: T) => void) {
     this.#byHand = byHand;
     if (kind !== undefined) this.#blank.kind = kind;
@@ -57,7 +57,7 @@ export class MessageLayout<T extends object> implements Layout<T> {
     this.#places = places.filter(({ number }) => number > 0).sort((a, b) => a.number - b.number);
   }
 
-  /** Leaves out the fields with a number below `first`. */
+  /** Omits the fields with a number below `first`. */
   write(to: ProtobufWriter, value: T, first: number = 1): void {
     if (this.#byHand !== undefined) {
       this.#byHand(to, value);
@@ -112,7 +112,7 @@ export class MessageLayout<T extends object> implements Layout<T> {
   }
 }
 
-/** A message, or a choice of messages. */
+/** A message, or a oneof of messages. */
 export interface Layout<T> {
   write(to: ProtobufWriter, value: T): void;
   read(from: ProtobufReader): T;
@@ -120,7 +120,7 @@ export interface Layout<T> {
   readJson(json: Json): T;
 }
 
-/** A nested message. If it is absent, it is read as an empty one. */
+/** A nested message. If it is absent, it decodes as an empty one. */
 export function part<T extends object>(message: MessageLayout<T>): ProtobufField<T> {
   return { ...partOf(message), absent: Object.freeze(message.blank()), isAbsent: () => false };
 }
@@ -145,12 +145,12 @@ export function partOf<T>(layout: Layout<T>): ProtobufField<T> {
   };
 }
 
-/** A nested message with one field. Quorate has the field without the message around it. */
+/** A nested wrapper message with one field. Quorate has the field without the wrapper. */
 export function boxed<T>(number: number, name: string, field: ProtobufField<T>): ProtobufField<T> {
   return { ...partOf(box(number, name, field)), absent: field.absent, isAbsent: () => false };
 }
 
-/** A message whose only field is `message`. Quorate has only that inner message. */
+/** A wrapper message whose only field is `message`. Quorate has only that inner message. */
 export function boxedLayout<T extends object>(name: string, message: MessageLayout<T>): Layout<T> {
   return box(1, name, part(message));
 }
@@ -181,9 +181,9 @@ export type Choices<T extends Kinded> = {
   readonly [K in T["kind"]]: readonly [number: number, name: string, layout: () => Layout<Extract<T, { kind: K }>>];
 };
 
-/** `none` gives the value if no known choice is set. */
+/** `none` supplies the value if no known variant is set. */
 export function choice<T extends Kinded>(choices: Choices<T>, none: () => T): Layout<T> {
-  // `layout` is a function, because the table of transactions contains itself.
+  // `layout` is a function, because transactions are recursive.
   const entries = Object.entries(choices) as [T["kind"], readonly [number, string, () => Layout<T>]][];
   const byKind = new Map(entries.map(([kind, [number, name, layout]]) => [kind, { number, name, layout }]));
   const byNumber = new Map(entries.map(([, [number, , layout]]) => [number, layout]));
@@ -235,7 +235,7 @@ export function codecOf<T>(layout: Layout<T>): Codec<T> {
   };
 }
 
-/** Turns an error while reading into `INVALID_REQUEST`. */
+/** Turns a decoding error into `INVALID_REQUEST`. */
 function read<T>(from: () => T): T {
   try {
     return from();
@@ -244,7 +244,7 @@ function read<T>(from: () => T): T {
   }
 }
 
-/** Protobuf's JSON also accepts names in camel case. */
+/** Protobuf's JSON mapping also accepts names in camel case. */
 function camel(name: string): string {
   return name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }

@@ -1,6 +1,7 @@
 /**
- * One table for each of etcd's messages, with etcd's field numbers and names, and quorate's properties. With these
- * tables, a member decodes the requests of etcd's clients, and the client for a real etcd encodes its requests.
+ * The protobuf messages and gRPC methods of the etcd v3 API: one table per message, with etcd's field numbers and
+ * names, and quorate's properties. A member uses these tables to decode the requests of etcd's clients, and the client
+ * for a real etcd uses them to encode its requests.
  */
 import { EMPTY } from "../../base/bytes.ts";
 import { WATCH_REQUESTS } from "../codec.ts";
@@ -35,9 +36,9 @@ const request = <K extends Request["kind"]>(kind: K): MessageLayout<RequestOf<K>
 const result = <K extends Result["kind"]>(kind: K): MessageLayout<ResultOfKind<K>> =>
   messageOfKind(RESULTS, kind) as unknown as MessageLayout<ResultOfKind<K>>;
 
-// --- parts ---
+// --- common messages ---
 
-/** All answers of a member have the same ids, so they are encoded once. */
+/** All responses of a member have the same ids, so their encoding is cached. */
 let ids = { clusterId: 0n, memberId: 0n, bytes: EMPTY };
 
 function writeHeader(to: ProtobufWriter, { clusterId, memberId, revision, raftTerm }: ResponseHeader): void {
@@ -83,7 +84,7 @@ const MEMBER_ADD_RESULT = new MessageLayout<Omit<ResultOfKind<"members">, "peerC
 
 /** Fields that only etcd's status has. */
 export interface EtcdStatus extends StatusResult {
-  /** The version of the stored data. */
+  /** The version of the storage format. */
   readonly storageVersion: string;
   readonly downgradeInfo: { readonly enabled: boolean; readonly targetVersion: string };
 }
@@ -106,7 +107,7 @@ const STATUS_RESULT = new MessageLayout<EtcdStatus>(
   "status",
 );
 
-// --- answers: a header, and the fields of the result beside it ---
+// --- responses: a header, followed by the fields of the result ---
 
 const ONLY_HEADER = new MessageLayout<Headed>({ header: [1, headerField] });
 
@@ -139,7 +140,7 @@ class ResponseLayout<R extends Result> implements Layout<Response<R>> {
   }
 }
 
-/** etcd's answer to `moveLeader` has no header. */
+/** etcd's response to `moveLeader` has no header. */
 function headless<R extends Result>(result: MessageLayout<R>): Layout<Response<R>> {
   return reshaped<R, Response<R>>(
     result,
@@ -150,12 +151,12 @@ function headless<R extends Result>(result: MessageLayout<R>): Layout<Response<R
 
 const SOME_KEYS = codecOf(new MessageLayout<{ readonly kvs: readonly KeyValue[] }>({ kvs: [2, listOf(keyValue)] }));
 
-/** Each key-value takes extra time to encode: as much as this many bytes. */
+/** The fixed cost of encoding one key-value, as an equivalent number of bytes. */
 const KEY_VALUE_OVERHEAD = 512;
 
 const weightOf = ({ key, value }: KeyValue): number => key.length + value.length + KEY_VALUE_OVERHEAD;
 
-/** The weight of one part in `rangeInParts`. Encoding it takes about a millisecond. */
+/** The weight of one chunk in `rangeInParts`. Encoding it takes about a millisecond. */
 const PART_WEIGHT = 1 << 20;
 
 /** Whether encoding the result at once would block the event loop for too long. */
@@ -177,7 +178,7 @@ function* parted(kvs: readonly KeyValue[]): Generator<readonly KeyValue[], void,
   }
 }
 
-/** Protobuf allows a list in several pieces, so these parts together are one message. */
+/** Protobuf allows a repeated field in several pieces, so these chunks together are one message. */
 export function* rangeInParts({
   header,
   result,
@@ -200,13 +201,13 @@ export function* rangeJsonInParts({
   yield "]}";
 }
 
-// --- calls ---
+// --- unary calls ---
 
-/** A call of etcd's API: one request and one answer, or streams of them. */
+/** A gRPC method of the etcd v3 API, unary or streaming. */
 export interface Method<Q, A> {
   /** "/package.Service/Method". */
   readonly path: string;
-  /** The paths under the gateway's "/v3". Some calls have none. */
+  /** The paths under the gateway's "/v3". Some methods have none. */
   readonly gateway: readonly string[];
   readonly request: Codec<Q>;
   readonly response: Codec<A>;
@@ -226,7 +227,7 @@ function method<Q, A>(
   };
 }
 
-/** The gRPC path of each call, then its paths under the gateway's "/v3". */
+/** The gRPC path of each method, then its paths under the gateway's "/v3". */
 const PATHS = {
   range: ["/etcdserverpb.KV/Range", "/kv/range"],
   put: ["/etcdserverpb.KV/Put", "/kv/put"],
@@ -255,7 +256,7 @@ const PATHS = {
   authEnable: ["/etcdserverpb.Auth/AuthEnable", "/auth/enable"],
   authDisable: ["/etcdserverpb.Auth/AuthDisable", "/auth/disable"],
   authStatus: ["/etcdserverpb.Auth/AuthStatus", "/auth/status"],
-  /** Returns the token that each later call sends in the header `token`. */
+  /** Returns the auth token that each later call sends in the `token` header. */
   authenticate: ["/etcdserverpb.Auth/Authenticate", "/auth/authenticate"],
   userAdd: ["/etcdserverpb.Auth/UserAdd", "/auth/user/add"],
   userGet: ["/etcdserverpb.Auth/UserGet", "/auth/user/get"],
@@ -303,7 +304,7 @@ export const CALLS: Calls = Object.fromEntries(
 
 // --- streams ---
 
-/** A stream with one answer for each request. */
+/** A stream with one response for each request. */
 export const KEEP_ALIVE: Method<RequestOf<"leaseKeepAlive">, Response<ResultOfKind<"leaseKeepAlive">>> = method(
   "/etcdserverpb.Lease/LeaseKeepAlive",
   "/lease/keepalive",
@@ -360,7 +361,7 @@ const STATE_FIELDS: ProtobufFieldsOf<Omit<WatchResponse, "header" | "events">> =
 };
 const WATCH_STATE = new MessageLayout(STATE_FIELDS);
 
-/** Thousands of watchers of one key get the same events, so these are encoded once. */
+/** Thousands of watchers of one key get the same events, so their encoding is cached. */
 let lastEvents = { events: EVENTS.absent, bytes: EMPTY };
 
 function writeWatchResponse(to: ProtobufWriter, response: WatchResponse): void {
@@ -396,14 +397,14 @@ export const WATCH: Method<EtcdWatchRequest, WatchResponse> = method(
 );
 
 export interface RangePart {
-  /** Only in the last part. */
+  /** Only in the last chunk. */
   readonly header: ResponseHeader | undefined;
   readonly kvs: readonly KeyValue[];
   readonly more: boolean;
   readonly count: number;
 }
 
-/** A range whose answer is a stream of parts. */
+/** A range whose response is a stream of chunks. */
 export const RANGE_STREAM: Method<RequestOf<"range">, RangePart> = method(
   "/etcdserverpb.KV/RangeStream",
   [],
@@ -440,9 +441,9 @@ export const SNAPSHOT: Method<object, SnapshotBlob> = method(
   new MessageLayout({ remainingBytes: [2, count], blob: [3, bytes], version: [4, text] }),
 );
 
-// --- calls that quorate has no request for ---
+// --- methods that quorate has no request for ---
 
-/** etcd's answer to this call has no header. */
+/** etcd's response to this method has no header. */
 export const DEFRAGMENT: Method<object, object> = method(
   "/etcdserverpb.Maintenance/Defragment",
   "/maintenance/defragment",
@@ -457,7 +458,7 @@ export const HASH: Method<object, Headed & { readonly hash: number }> = method(
   new MessageLayout({ header: [1, headerField], hash: [2, small] }),
 );
 
-/** Always refused, so the content of the request does not matter. */
+/** Always rejected, so the content of the request does not matter. */
 export const DOWNGRADE: Method<object, object> = method(
   "/etcdserverpb.Maintenance/Downgrade",
   "/maintenance/downgrade",
@@ -465,7 +466,7 @@ export const DOWNGRADE: Method<object, object> = method(
   NOTHING,
 );
 
-/** A question to gRPC's standard health service. An empty `service` means the whole member. */
+/** A request of the standard gRPC health service. An empty `service` means the whole member. */
 export interface HealthQuestion {
   readonly service: string;
 }

@@ -1,4 +1,7 @@
-/** Errors on the wire. etcd's clients depend on gRPC's status codes, and on etcd's texts. */
+/**
+ * The mapping between quorate's errors and gRPC statuses. etcd's clients depend on the status codes, and on etcd's
+ * error messages.
+ */
 import { type ErrorCode, FAILURES, type Status, StoreError } from "../../base/errors.ts";
 import { NO_LOGIN, TOKEN_OVER } from "../identity.ts";
 import { ruleOf } from "../request-table.ts";
@@ -36,11 +39,11 @@ export class GrpcError extends Error {
 }
 
 /**
- * Errors whose gRPC status differs from the one in `FAILURES`. After some statuses, a client repeats its request by
- * itself: etcd's Go client after 1 and 4, npm's `etcd3` also after 8 and 13.
+ * Errors whose gRPC status differs from the one in `FAILURES`. After some statuses, a client retries automatically:
+ * etcd's Go client after 1 and 4, npm's `etcd3` also after 8 and 13.
  */
 const OTHER: Partial<Record<ErrorCode, number>> = {
-  // The write was applied, so no client may repeat it.
+  // The write was applied, so no client may retry it.
   RESULT_TOO_LARGE: GRPC.FAILED_PRECONDITION,
   // The other members still serve, so the client should try them.
   MEMBER_REMOVED: GRPC.UNAVAILABLE,
@@ -54,19 +57,19 @@ const BY_TEXT: Readonly<Record<string, number>> = {
   "bcrypt: password length exceeds 72 bytes": GRPC.UNKNOWN,
 };
 
-/** etcd's lock and election services pass on only the text of an error, and lose its status. */
+/** etcd's lock and election services forward only the message of an error, and lose its status. */
 const BY_CLIENT: ReadonlySet<Request["kind"]> = new Set<QueueRequest["kind"]>([
   ...(["lock", "unlock", "campaign", "proclaim", "resign", "leader"] as const),
 ]);
 
 /**
  * The gRPC status for an error. `request` is the request that failed. If its write may have been applied, the status is
- * `UNAVAILABLE`, after which no client of etcd repeats a write.
+ * `UNAVAILABLE`, after which no etcd client retries a write.
  */
 export function refusalOf(error: unknown, request?: Request): GrpcError {
   if (error instanceof GrpcError) return error;
   if (!StoreError.is(error)) return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
-  // etcd's clients know these errors by their whole texts, so leave out what members add.
+  // etcd's clients match these errors by their exact message, so omit the details that members append.
   const isLonger = "missingMembers" in error.details || "lack" in error.details || error.code === "REQUEST_TOO_LARGE";
   const message = isLonger ? FAILURES[error.code].message : error.message;
   const isAboutRights = error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED";
@@ -84,16 +87,16 @@ export function refusalOf(error: unknown, request?: Request): GrpcError {
   return new GrpcError(code, message);
 }
 
-/** The token is older than the last change to users and roles. */
+/** The auth token is older than the last change to users and roles. */
 const OLD_TOKEN = "etcdserver: revision of auth store is old";
 const TOKENS: readonly string[] = [TOKEN_OVER, OLD_TOKEN, NO_LOGIN];
 
-/** Whether the client must log in again. */
+/** Whether the client must authenticate again. */
 export function isTokenOver(error: unknown): boolean {
   return StoreError.is(error, "UNAUTHENTICATED") && TOKENS.includes(error.message);
 }
 
-/** Some errors have the same text. The first one counts. */
+/** Some errors have the same message. The first one wins. */
 const byText = new Map<string, ErrorCode>();
 for (const [code, { message }] of Object.entries(FAILURES) as [ErrorCode, { readonly message: string }][]) {
   if (!byText.has(message)) byText.set(message, code);
@@ -109,21 +112,21 @@ const byStatus: Readonly<Record<number, ErrorCode>> = {
   [GRPC.UNIMPLEMENTED]: "NOT_SUPPORTED_BY_ETCD",
 };
 
-/** An error whose text begins like this has this code. For errors whose whole text is not known here. */
+/** Error codes by message prefix, for errors whose full message is not known here. */
 const BY_BEGINNING: readonly (readonly [string, ErrorCode])[] = [
   [FAILURES.TIMEOUT.message, "TIMEOUT"],
   [FAILURES.TLS_FAILED.message, "TLS_FAILED"],
   ["etcdserver: authentication failed", "UNAUTHENTICATED"],
   ...TOKENS.map((text) => [text, "UNAUTHENTICATED"] as const),
-  // gRPC itself refuses a request that is far above the limit.
+  // gRPC itself rejects a request that is far above the limit.
   ["grpc: received message larger than max", "REQUEST_TOO_LARGE"],
   ["grpc: trying to send message larger than max", "RESPONSE_TOO_LARGE"],
-  // A member of quorate names its own limit.
+  // A quorate member appends its own limit.
   ["quorate: the answer is larger than", "RESPONSE_TOO_LARGE"],
   [FAILURES.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
 ];
 
-/** If etcd answers with one of these statuses, it has certainly changed nothing. */
+/** If etcd responds with one of these statuses, it has certainly changed nothing. */
 const REJECTED: readonly number[] = [
   GRPC.INVALID_ARGUMENT,
   GRPC.NOT_FOUND,
@@ -136,8 +139,8 @@ const REJECTED: readonly number[] = [
 ];
 
 /**
- * If etcd answers with one of these errors, it has changed nothing either, whatever the status. `NO_SPACE` is missing,
- * because etcd also returns it for a write that was applied.
+ * If etcd responds with one of these errors, it has changed nothing either, whatever the status. `NO_SPACE` is not
+ * listed, because etcd also returns it for a write that was applied.
  */
 const REFUSED: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
   "TOO_MANY_REQUESTS",
@@ -147,7 +150,7 @@ const REFUSED: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
   "REQUEST_TOO_LARGE",
 ]);
 
-/** The text decides first, because some of etcd's errors do not have the status that fits them. */
+/** The message takes precedence over the status, because some of etcd's errors have the wrong status. */
 export function errorOf(code: number, message: string): StoreError {
   const known = byText.get(message) ?? BY_BEGINNING.find(([beginning]) => message.startsWith(beginning))?.[1];
   const isRefused = REJECTED.includes(code) || REFUSED.has(known);

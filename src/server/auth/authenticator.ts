@@ -1,6 +1,6 @@
 /**
- * Finds the user behind an identity, and checks passwords. Hashing is slow, so the member remembers the last right
- * password of each user. Otherwise programs that log in for each command would keep a processor busy.
+ * Authentication: resolves an identity to a user, and verifies passwords. Hashing is slow, so the member caches the
+ * last correct password of each user. Otherwise applications that authenticate for each command would keep a CPU busy.
  */
 
 import { readToken, signToken, type TokenContent } from "../../auth/tokens.ts";
@@ -25,25 +25,35 @@ export interface LoginsOptions extends Pick<World, "hmac" | "readJwt"> {
 }
 
 /**
- * The cluster's own tokens hold the number of a user. JSON Web Tokens are signed by other programs, and hold the name.
+ * The cluster's own tokens hold the number of a user. JSON Web Tokens (JWTs) are signed by external issuers, and hold
+ * the name.
  */
 type Login = TokenContent | { readonly name: string; readonly expiresAt: number };
 
-/** The most tokens remembered as valid. Beyond that, all are forgotten, and their signatures are checked anew. */
+/**
+ * The maximum number of tokens cached as valid. Beyond that, the cache is cleared, and signatures are verified again.
+ */
 const TOKENS_MAX = 10_000;
-/** A token may begin this much later. The clock of the program that has signed it may be ahead. */
+/** The tolerated clock skew: a token's `nbf` may be this far in the future, because the issuer's clock may be ahead. */
 const AHEAD_MS = 60_000;
 const NEVER = Number.MAX_SAFE_INTEGER;
 /**
- * Matches no password. It is checked for unknown names, so that the time of an answer does not tell which names exist.
+ * Matches no password. Unknown names are checked against it, so that the response time does not reveal which names
+ * exist.
  */
 const NO_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
-/** The most requests of unauthenticated callers that wait for a linearizable read. */
+/** The maximum number of unauthenticated requests that wait for a linearizable read. */
 const UNAUTHENTICATED_READS_MAX = 256;
-/** Logins over sockets may fill three quarters of the queue of passwords. The rest is for changes of users. */
+/**
+ * Authentication over sockets may fill three quarters of the password hashing queue. The rest is reserved for changes
+ * to users.
+ */
 const HASHES_SHARE = 0.75;
 const HASHES_MAX = HASHES_SHARE * PASSWORDS_WAITING_MAX;
-/** The most password checks for one address, so that a flood from one machine does not lock out the others. */
+/**
+ * The maximum number of concurrent password checks per address, so that a flood from one machine does not lock out the
+ * others.
+ */
 const HASHES_PER_ADDRESS_MAX = 16;
 /** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
 const LOGINS_PER_HASH_MAX = 1_024;
@@ -55,25 +65,27 @@ interface Fitted {
 
 export class Logins {
   readonly #o: LoginsOptions;
-  /** Tokens whose signature was found valid. They are forgotten when the cluster's signing key changes. */
+  /** Tokens whose signature has been verified. Cleared when the cluster's signing key changes. */
   readonly #tokens = new Map<string, Login>();
   #signingKey: Uint8Array | undefined;
-  /** The last right password of each user, as a keyed hash. */
+  /** The last correct password of each user, as an HMAC. */
   readonly #fitted = new Map<number, Fitted>();
-  /** Hashes under way. After a restart, all connections of a program log in at once, and share one hash. */
+  /** Hashes in flight. After a restart, all connections of an application authenticate at once, and share one hash. */
   readonly #fitting = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
   /** The address of each password check in `#fitting` that came over a socket. */
   readonly #addresses = new Map<string, string>();
-  /** Tokens that were just found to be no valid JWT. A frame may have many requests, and a signature is slow to verify. */
+  /**
+   * Tokens that have just failed JWT verification. A frame may have many requests, and a signature is slow to verify.
+   */
   readonly #invalid = new Set<string>();
   /**
    * Callers with such a token. A rejected request is checked again after a read, where no throttle limits the work. The
-   * keys for JWTs do not change while the member runs, so the result would be the same.
+   * JWT keys do not change while the member runs, so the result would be the same.
    */
   readonly #withoutJwt = new WeakSet<Bearer>();
   #unauthenticatedReads = 0;
   readonly #ownKey: Uint8Array;
-  /** Logins refused since the start. */
+  /** The number of failed authentications since the start. */
   failed: number = 0;
 
   constructor(options: LoginsOptions) {
@@ -81,9 +93,12 @@ export class Logins {
     this.#ownKey = options.random.bytes(32);
   }
 
-  /** The number of the caller's user, if it may send the request. Throws `UNAUTHENTICATED` or `PERMISSION_DENIED`. */
+  /**
+   * Returns the number of the caller's user, if it may send the request. Throws `UNAUTHENTICATED` or
+   * `PERMISSION_DENIED`.
+   */
   admit(request: Request, identity: Identity): number {
-    // A client that logs in may still send its old token.
+    // A client that authenticates again may still send its old token.
     const user = request.kind === "authenticate" ? NOBODY : this.userOf(identity);
     const refusal = this.#o.replica.machine.access.refusal(user, request);
     if (refusal !== undefined) throw refusal;
@@ -100,7 +115,7 @@ export class Logins {
     }
   }
 
-  /** Like `Replica.linearizable`, but unauthenticated callers get only a small share of the reads that may wait. */
+  /** Like `Replica.linearizable`, but unauthenticated callers get only a small share of the pending reads. */
   async linearizableForUnauthenticated(deadline: number): Promise<void> {
     if (this.#unauthenticatedReads >= UNAUTHENTICATED_READS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#unauthenticatedReads += 1;
@@ -156,7 +171,7 @@ export class Logins {
     return login;
   }
 
-  /** A token without an end is refused: nobody could ever take it back. */
+  /** A token without an expiry is rejected, because it could never be revoked. */
   #readJwt(bearer: Bearer): Login | undefined {
     if (this.#withoutJwt.has(bearer)) return undefined;
     const { token } = bearer;
@@ -173,9 +188,9 @@ export class Logins {
   }
 
   /**
-   * Returns a token if the password is right. Throws `AUTH_NOT_ENABLED`, `UNAUTHENTICATED` or `TOO_MANY_REQUESTS`.
-   * Administrators must be able to log in when the quorum is lost. So this member first looks at the users that it
-   * knows: a token for an outdated password is refused later.
+   * Returns a token if the password is correct. Throws `AUTH_NOT_ENABLED`, `UNAUTHENTICATED` or `TOO_MANY_REQUESTS`.
+   * Administrators must be able to authenticate when the quorum is lost. So this member first checks its local,
+   * possibly stale, users: a token for an outdated password is rejected later.
    */
   async login(name: string, password: string, deadline: number, remote?: string): Promise<string> {
     const { replica } = this.#o;
@@ -188,7 +203,7 @@ export class Logins {
         await (replica.machine.users.isOn
           ? this.linearizableForUnauthenticated(deadline)
           : replica.linearizable(deadline));
-        // If the users have changed, try again.
+        // If the users have changed, retry.
         if (replica.machine.users.permissions !== known) continue;
         if (StoreError.is(error, "UNAUTHENTICATED")) this.failed += 1;
         throw error;
@@ -218,7 +233,8 @@ export class Logins {
     const proof = hmac(this.#ownKey, bytes);
     const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
     const address = remote === undefined || this.#fitting.has(name) ? undefined : hostOf(remote);
-    // Before the cache. Otherwise a rejection would show that a password is wrong, and guessing would cost no hash.
+    // Check this before the cache. Otherwise a rejection would reveal that a password is wrong, and guessing would cost
+    // no hash.
     if (address !== undefined) this.#requireFreeHash(address);
     const last = user && this.#fitted.get(user.number);
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))

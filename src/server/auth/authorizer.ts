@@ -1,4 +1,4 @@
-/** Checks the rights of a caller before a request goes to its handler. */
+/** Authorization: checks the caller's permissions before a request reaches its handler. */
 import { StoreError } from "../../base/errors.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
@@ -11,7 +11,7 @@ export class AccessGate {
   readonly #logins: Logins;
   readonly #checkForm: (request: Request) => void;
 
-  /** `checkForm` throws if the request is invalid, whoever sends it. */
+  /** `checkForm` throws if the request is invalid, regardless of the caller. */
   constructor(
     replica: Pick<Replica, "linearizable" | "machine">,
     logins: Logins,
@@ -22,7 +22,7 @@ export class AccessGate {
     this.#checkForm = checkForm;
   }
 
-  /** Returns the number of the caller's user, or an error if the caller has no right to the request. */
+  /** Returns the number of the caller's user, or an error if the caller lacks permission for the request. */
   admit(request: Request, identity: Identity): number | StoreError {
     if (typeof identity === "number" && !this.#replica.machine.users.isOn) return identity;
     try {
@@ -34,7 +34,8 @@ export class AccessGate {
   }
 
   /**
-   * Checks a refused request again after a linearizable read, because this member may not have applied a new right yet.
+   * Checks a rejected request again after a linearizable read, because this member may not have applied a new
+   * permission yet.
    */
   async admitLate(request: Request, identity: Identity, refusal: StoreError, deadline: number): Promise<number> {
     this.#checkForm(request);
@@ -42,7 +43,7 @@ export class AccessGate {
     if (refusal.code !== "UNAUTHENTICATED") await this.#replica.linearizable(deadline);
     else {
       await this.#logins.linearizableForUnauthenticated(deadline).catch(() => {
-        // The error of the read may name members, and a caller without a login must not learn these.
+        // The error of the read may name members, which an unauthenticated caller must not learn.
         throw refusal;
       });
     }
@@ -50,7 +51,7 @@ export class AccessGate {
   }
 
   /**
-   * Checks the rights again after a read: somebody may have revoked them while it waited. For a write, they were
+   * Checks the permissions again after a read: they may have been revoked while it waited. For a write, they were
    * checked when it was applied.
    */
   refusalSince(permissions: object, request: Request, user: number): StoreError | undefined {

@@ -1,6 +1,6 @@
 /**
- * Compacts the history automatically (etcd-semantics 3.4). Only the leader proposes compactions, but every member notes
- * how old revisions are, because it may lead next.
+ * Auto-compaction of the history (etcd-semantics 3.4). Only the leader proposes compactions, but every member tracks
+ * the age of revisions, because it may be the next leader.
  *
  * Unlike etcd, the compactor does not wait for the end of an interval if there are very many old revisions, because
  * they would fill the memory.
@@ -15,7 +15,7 @@ import type { Machine } from "../../state-machine/state-machine.ts";
 export const AUTO_COMPACTION_MODES = ["periodic", "revision"] as const;
 export type AutoCompactionMode = (typeof AUTO_COMPACTION_MODES)[number];
 
-/** The history to keep at least: milliseconds, or revisions. */
+/** The minimum history to keep, in milliseconds or in revisions. */
 export type Retention =
   | { readonly mode: "periodic"; readonly ms: number }
   | { readonly mode: "revision"; readonly revisions: number };
@@ -25,7 +25,7 @@ const HOUR_MS = 3_600_000;
 const LONGEST_MS = 100 * 365 * 24 * HOUR_MS;
 /** The longest interval between two compactions, however much history is kept. */
 const INTERVAL_MOST_MS = HOUR_MS;
-/** How often the revision is noted in one interval. */
+/** How often the revision is sampled per interval. */
 const SAMPLES = 10;
 /**
  * With this many old revisions, the compactor does not wait for the end of the interval. If the store has more keys
@@ -35,7 +35,7 @@ const MANY_REVISIONS = 100_000;
 /** How often the compactor checks whether there are `MANY_REVISIONS`. */
 const MANY_INTERVAL_MS = 1_000;
 
-/** Go's units of time. */
+/** The units of Go's durations. */
 const UNIT_MS: Readonly<Record<string, number>> = {
   ns: 1e-6,
   us: 1e-3,
@@ -47,8 +47,8 @@ const UNIT_MS: Readonly<Record<string, number>> = {
 };
 
 /**
- * Reads etcd's two settings. A bare number means hours, or revisions. A period may be written as in Go ("10m",
- * "1h30m"). Returns `undefined` for 0, which means no automatic compaction. Throws `BAD_CONFIG`.
+ * Parses etcd's two settings. A bare number means hours, or revisions. A period may be written as a Go duration ("10m",
+ * "1h30m"). Returns `undefined` for 0, which disables auto-compaction. Throws `BAD_CONFIG`.
  */
 export function parseRetention(mode: string, retention: string | number | undefined): Retention | undefined {
   if (mode !== "periodic" && mode !== "revision") {
@@ -107,7 +107,7 @@ export class AutoCompactor implements Part {
   /** The revision at each sample, oldest first. */
   readonly #samples: number[] = [];
   /**
-   * The time of every `MANY_REVISIONS`th revision, roughly. With these marks, a fast growing history need not wait for
+   * The time of roughly every `MANY_REVISIONS`th revision. With these marks, a fast-growing history need not wait for
    * the next sample.
    */
   readonly #marks: { readonly atMs: number; readonly revision: number }[] = [];
@@ -115,8 +115,8 @@ export class AutoCompactor implements Part {
   #last = 0;
   #lastAt = 0;
   /**
-   * The pause after a compaction. At first the whole retention, because nothing is known about the time before the
-   * start.
+   * The delay until the next compaction. At first it is the whole retention, because the age of revisions from before
+   * the start is unknown.
    */
   #waitMs = 0;
 
@@ -183,7 +183,7 @@ export class AutoCompactor implements Part {
     if (this.#compact(to)) this.#waitMs = intervalMs;
   }
 
-  /** Returns false if this member does not lead, or if the last compaction is not applied yet. */
+  /** Returns false if this member is not the leader, or if the previous compaction is not applied yet. */
   #compact(to: number): boolean {
     const { replica, clock, log } = this.#o;
     const { role, term } = replica.soft;

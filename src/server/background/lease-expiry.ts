@@ -1,9 +1,9 @@
 /**
- * Keeps the leases while this member leads: renews them, and proposes revokes and checkpoints when they are due.
- * lease/expiry.ts has the deadlines.
+ * Lease expiry and renewal. While this member is the leader, it acts as the primary lessor: it renews leases, and
+ * proposes revokes and checkpoints when they are due. lease/expiry.ts holds the deadlines.
  *
- * Its proposals have the leader's term and are never forwarded. Otherwise a deposed leader could end a lease that the
- * new leader has renewed (B49).
+ * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
+ * the new leader has renewed (B49).
  */
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -34,22 +34,22 @@ import type { Replica } from "../../replica/replica.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { Machine } from "../../state-machine/state-machine.ts";
 
-/** How often deadlines are checked, and so how late a lease may end in a healthy cluster. */
+/** How often deadlines are checked, and so how late a lease may expire in a healthy cluster. */
 const ROUND_MS = 250;
-/** The most unapplied revokes. This limits memory. */
+/** The maximum number of revokes in flight. This bounds memory. */
 const REVOKES_MAX = 256;
-/** The most leases in one checkpoint entry, as in etcd. */
+/** The maximum number of leases in one checkpoint entry, as in etcd. */
 const CHECKPOINTS_MAX = 1_000;
-/** How many leases of an earlier leader get their deadlines in one turn. */
+/** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
 const ADOPTED_PER_TURN = 2_000;
-/** The most leases in one answer about all of them. */
+/** The maximum number of leases in one response that lists leases. */
 const DETAILS_MAX = 1_000;
-/** The most bytes of keys in that answer, roughly. Between members, a larger message would delay heartbeats. */
+/** The approximate maximum bytes of keys in that response. Between members, a larger message would delay heartbeats. */
 const DETAILS_BYTES_MAX = 1 << 20;
-/** The pause before a follower asks the leader again, as in etcd (etcd-semantics 5.5). */
+/** The backoff before a follower retries at the leader, as in etcd (etcd-semantics 5.5). */
 const RETRY_MS = 50;
 
-/** Requests that only the leader can answer. */
+/** Requests that only the leader can serve. */
 type Question = LeaseKeepAliveRequest | LeaseTimeToLiveRequest | LeasesRequest;
 
 export interface LeaseKeeperOptions {
@@ -69,21 +69,24 @@ interface Clearing {
 export class LeaseKeeper implements Part {
   readonly #o: LeaseKeeperOptions;
   readonly #expiry: Expiry;
-  /** The term in which this member keeps the leases: from the first applied entry of that term, as long as it leads. */
+  /**
+   * The term in which this member is the primary lessor: from the first applied entry of that term, for as long as it
+   * is the leader.
+   */
   #term: Term | undefined;
   #lessor: Lessor | undefined;
   #timer: Timer | undefined;
   #lastRoundAt = 0;
-  /** Callers that wait for a revoke: until it is applied or lost, or until this member no longer leads. */
+  /** Callers that wait for a revoke: until it is applied or lost, or until this member loses leadership. */
   readonly #revokeEnds = new Map<Lease, Set<() => void>>();
   readonly #clearing = new Map<Lease, Clearing>();
   #checkpointing = false;
-  /** Ends every wait when the member stops. */
+  /** Fails every pending wait when the member stops. */
   readonly #waits = new Set<(error: StoreError) => void>();
   #stopped = false;
-  /** Keep-alives with which this member, as the leader, has renewed a lease. */
+  /** The number of keep-alives that renewed a lease while this member was the leader. */
   renewed = 0;
-  /** Keep-alives of this member's clients that renewed nothing. */
+  /** The number of keep-alives from this member's clients that renewed nothing. */
   renewalsFailed = 0;
 
   constructor(options: LeaseKeeperOptions) {
@@ -121,7 +124,7 @@ export class LeaseKeeper implements Part {
     };
   }
 
-  /** Begins to keep the leases if this member leads now, and stops if it no longer does. */
+  /** Promotes this member to primary lessor if it is now the leader, and demotes it if it no longer is. */
   led(): void {
     if (this.#stopped) return;
     const { machine, soft } = this.#o.replica;
@@ -157,7 +160,10 @@ export class LeaseKeeper implements Part {
     }
   }
 
-  /** Answers as the leader, or asks the leader. While there is no leader, tries again until the deadline. */
+  /**
+   * Serves the request as the leader, or forwards it to the leader. While there is no leader, retries until the
+   * deadline.
+   */
   async handle<Q extends Question>(request: Q, deadline: number): Promise<ResultOf<Q>> {
     const { clock, replica } = this.#o;
     for (;;) {
@@ -177,7 +183,7 @@ export class LeaseKeeper implements Part {
     }
   }
 
-  /** Answers as the leader. Throws `NOT_LEADER` if this member does not lead. */
+  /** Serves the request as the leader. Throws `NOT_LEADER` if this member is not the leader. */
   serve(request: Question, deadline: number): Promise<LeaseKeepAliveResult | LeaseTimeToLiveResult | LeasesResult> {
     switch (request.kind) {
       case "leaseKeepAlive":
@@ -196,7 +202,7 @@ export class LeaseKeeper implements Part {
       const term = await this.#primary(deadline);
       const lease = replica.machine.lessor.lookup(id);
       if (lease === undefined) {
-        // The grant may be committed and not applied here yet.
+        // The grant may be committed but not yet applied here.
         await replica.linearizable(deadline);
         if (replica.machine.lessor.lookup(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
         continue;
@@ -213,7 +219,7 @@ export class LeaseKeeper implements Part {
           break;
         case "renewed":
           await replica.linearizable(deadline, id);
-          // If another member leads by now, the read proves nothing about this member's deadlines.
+          // If leadership has moved in the meantime, the read proves nothing about this member's deadlines.
           if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
           this.renewed += 1;
           return {
@@ -239,8 +245,8 @@ export class LeaseKeeper implements Part {
   }
 
   /**
-   * Looks at all leases that the user may see, a part of them in each turn, and returns the first ones in the order asked
-   * for.
+   * Scans all leases that the user may see, a slice per event loop iteration, and returns the first ones in the
+   * requested order.
    */
   async #details({ by, after, limit = 0, user = NOBODY }: LeasesRequest, deadline: number): Promise<LeasesResult> {
     const { clock, replica } = this.#o;
@@ -289,11 +295,12 @@ export class LeaseKeeper implements Part {
     return { kind: "leases", leases, more: more || leases.length < first.length };
   }
 
-  /** The term in which this member keeps the leases. Throws `NOT_LEADER` if it does not. */
+  /** Returns the term in which this member is the primary lessor. Throws `NOT_LEADER` if it is not. */
   async #primary(deadline: number): Promise<Term> {
     const { role, term } = this.#o.replica.soft;
     if (role !== "leader") throw new StoreError("NOT_LEADER");
-    // A new leader keeps the leases from the first entry of its term on. The read waits for that entry.
+    // A new leader becomes the primary lessor once the first entry of its term is applied. The read waits for that
+    // entry.
     if (this.#term !== term) await this.#o.replica.linearizable(deadline);
     if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
     return term;
@@ -315,11 +322,12 @@ export class LeaseKeeper implements Part {
       this.#propose(term);
       return;
     }
-    // After a pause of this process, another member may lead, and keep-alives may wait in the sockets. An answered read
-    // shows that this member still leads. By then it has also read the keep-alives.
+    // This process was paused, so another member may be the leader, and keep-alives may be waiting in the sockets. A
+    // completed linearizable read proves that this member is still the leader. By then it has also received the
+    // keep-alives.
     replica.linearizable(now + 2 * ROUND_MS).then(
       () => this.#propose(term),
-      () => {}, // The next round tries again.
+      () => {}, // The next round retries.
     );
   }
 
@@ -364,7 +372,7 @@ export class LeaseKeeper implements Part {
       .then(done, done);
   }
 
-  /** Proposes a checkpoint of the full TTL, which replaces the old one. All callers that wait for it share it. */
+  /** Proposes a checkpoint with the full TTL, which replaces the old one. Concurrent callers share one proposal. */
   #clear(lease: Lease, mark: number, term: Term): Promise<void> {
     const under = this.#clearing.get(lease);
     if (under !== undefined && under.mark >= mark) return under.done;
@@ -435,7 +443,7 @@ export class LeaseKeeper implements Part {
 const byId = (a: Lease, b: Lease): number => (a.id < b.id ? -1 : 1);
 const byDeadline = (a: Lease, b: Lease): number => a.deadline - b.deadline || byId(a, b);
 
-/** Whether another attempt may succeed. These requests may safely be repeated. */
+/** Whether a retry may succeed. These requests are safe to retry. */
 function isTemporary(error: unknown): boolean {
   return (
     StoreError.is(error, "NOT_LEADER") ||

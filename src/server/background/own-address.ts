@@ -1,6 +1,6 @@
 /**
- * Remembers the peer addresses that this member has recorded for itself. If the cluster has a different address, an
- * operator has chosen it (`member update`), and a restart must not undo that.
+ * Persists the peer URLs that this member has published for itself. If the cluster has a different URL, an operator has
+ * set it (`member update`), and a restart must not undo that.
  */
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import type { Disk } from "../../platform/disk.ts";
@@ -12,7 +12,7 @@ const FILE = "peer-urls";
 export interface OwnAddressOptions {
   readonly disk: Disk;
   readonly log: Logger;
-  /** What the cluster has recorded for this member. */
+  /** The URLs that the cluster has recorded for this member. */
   readonly recorded: readonly string[];
   readonly update: (url: string) => Promise<unknown>;
 }
@@ -32,7 +32,7 @@ export async function recordOwnUrl(
     if (own?.length !== before.length) await keepOwn(disk, before);
     return;
   }
-  // Keep both, because this process may end before the cluster has recorded the new one.
+  // Persist both, because this process may exit before the cluster has recorded the new one.
   await keepOwn(disk, [...before, url]);
   await update(url);
   await keepOwn(disk, [url]);

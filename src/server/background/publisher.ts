@@ -1,4 +1,4 @@
-/** Records this member's name and addresses in the cluster. */
+/** Publishes this member's name and URLs to the cluster. */
 import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
@@ -66,10 +66,10 @@ export class Publisher implements Part {
       this.#goOn(replica.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
   }
 
-  /** After the start, runs until it has succeeded once. Later changes of the address come from an operator. */
+  /** Runs after the start until it has succeeded once. Later changes of the address come from an operator. */
   async #recordPeerUrl(peerUrl: string, deadline: number): Promise<void> {
     const { disk, log, replica } = this.#o;
-    // An operator's change may still be in the log and not applied.
+    // An operator's change may be in the log but not yet applied.
     await replica.linearizable(deadline);
     const { id, machine } = replica;
     const recorded = machine.members().find((member) => member.id === id)?.peerUrls ?? [];
@@ -87,7 +87,7 @@ export class Publisher implements Part {
     });
   }
 
-  /** After the attempt, checks again whether everything is recorded. */
+  /** After the attempt, checks again whether everything is published. */
   #goOn(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatMs): void {
     this.#busy = true;
     const again = (ms: number) => (): void => {

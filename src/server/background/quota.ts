@@ -1,10 +1,10 @@
 /**
- * The quota of this member (etcd-semantics 7.4). A write that would exceed it is refused, and raises an alarm in the
- * whole cluster. While the alarm is active, every member refuses writes that need space. This member ends the alarm
- * when it has space again.
+ * The space quota of this member (etcd-semantics 7.4). A write that would exceed it is rejected, and raises a
+ * cluster-wide alarm. While the alarm is active, every member rejects writes that need space. This member clears the
+ * alarm when it has space again.
  *
- * Names and revisions of all keys are in memory. If they take half of the memory that the process may use, that raises
- * the alarm too.
+ * The key index (names and revisions of all keys) is in memory. If it takes half of the memory that the process may
+ * use, that raises the alarm too.
  */
 import { badConfig, StoreError } from "../../base/errors.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -20,16 +20,17 @@ import type { Applied } from "../../state-machine/state-machine.ts";
 const DEFAULT_BYTES = 2 * 1024 ** 3;
 /** etcd warns above this size, because opening a member and sending snapshots take long. */
 const LARGE_BYTES = 8 * 1024 ** 3;
-/** How often a member checks the memory that its keys take, and whether a full member has space again. */
+/** How often a member checks the memory of its key index, and whether it has space again after an alarm. */
 const LOOK_MS = 1_000;
 /**
- * The alarm ends when a tenth of the quota is free. With only a few free bytes, the next write would raise it again.
+ * The alarm is cleared when a tenth of the quota is free. With only a few free bytes, the next write would raise it
+ * again.
  */
 const RELEASE_AT = 0.9;
 const PROPOSE_MS = 5_000;
-/** The share of the process's memory that keys may take. */
+/** The share of the process's memory that the key index may use. */
 const KEYS_SHARE = 0.5;
-/** The log warns once at this share of that memory. */
+/** A warning is logged once, at this share of that limit. */
 const WARN_AT = 0.8;
 
 /** Returns `Infinity` if there is no quota. Throws `BAD_CONFIG`. */
@@ -46,7 +47,7 @@ export interface QuotaKeeperOptions {
   readonly log: Logger;
   /** 0: etcd's default of 2 GiB. Below 0: no quota. */
   readonly quotaBytes: number;
-  /** Memory that the process may use. Default: no limit for keys. */
+  /** The memory that the process may use. Default: no limit for the key index. */
   readonly memoryBytes?: number | undefined;
   readonly replica: Pick<Replica, "id" | "machine" | "usedBytes" | "propose">;
 }
@@ -58,7 +59,7 @@ export class QuotaKeeper implements Part {
   #keysAreMany = false;
   #warned = false;
   #timer: Timer | undefined;
-  /** A proposal of this keeper is under way. */
+  /** An alarm proposal is in flight. */
   #proposing = false;
   #stopped = false;
 
@@ -80,7 +81,7 @@ export class QuotaKeeper implements Part {
     return this.#quota === Infinity ? 0 : this.#quota;
   }
 
-  /** The memory that keys may take. 0: no quota. */
+  /** The memory limit of the key index. 0: no quota. */
   get keyQuotaBytes(): number {
     return this.#keyQuota === Infinity ? 0 : this.#keyQuota;
   }
@@ -105,7 +106,7 @@ export class QuotaKeeper implements Part {
     throw new StoreError("NO_SPACE");
   }
 
-  /** A write that takes the state above the quota succeeds. But it raises the alarm, so later writes are refused. */
+  /** A write that takes the state above the quota succeeds. But it raises the alarm, so later writes are rejected. */
   applied({ envelope, outcome }: Applied): void {
     if (envelope === undefined || !outcome.ok) return;
     const hasNoRoom = this.#keysAreMany || this.#o.replica.usedBytes >= this.#quota;
@@ -131,8 +132,8 @@ export class QuotaKeeper implements Part {
   #look(): void {
     const { usedBytes, machine } = this.#o.replica;
     const { keyBytes } = machine.metrics;
-    // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has ended the alarm,
-    // this one write is needed: a compaction forgets deleted keys only after a later revision.
+    // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has cleared the
+    // alarm, this one write is needed: a compaction removes deleted keys only after a later revision.
     this.#keysAreMany = keyBytes >= this.#keyQuota;
     if (this.isFull && usedBytes <= this.#quota * RELEASE_AT && keyBytes <= this.#keyQuota * RELEASE_AT) {
       this.#propose("deactivate");

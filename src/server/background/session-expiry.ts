@@ -1,20 +1,19 @@
 /**
- * Lets the cluster forget clients that have not written for long. Only the leader proposes that, as with leases. When
- * the entry is applied, every member checks whether the client has written meanwhile.
+ * Client session expiry: expires the sessions of clients that have not written for a long time (thesis 6.3). As with
+ * leases, only the leader proposes that. When the entry is applied, every member checks whether the client has written
+ * in the meantime.
  *
- * There is no timer for each client. Instead, the keeper regularly notes the time and the index of the last applied
- * entry. If the last write of a client came before such a note, the client has been silent since then.
+ * There is no timer per client. Instead, the leader periodically samples the time and the applied index. If a client's
+ * last write came before such a sample, the client has been idle since then.
  */
 import type { LogIndex, Term } from "../../base/ids.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Part } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 
-/**
- * How many notes the keeper takes within `clientIdleMs`. With more notes, clients are forgotten closer to that time.
- */
+/** The number of samples per `clientIdleMs`. With more samples, sessions expire closer to that time. */
 const NOTES = 16;
-/** The most clients in one entry. */
+/** The maximum number of clients in one entry. */
 const EXPIRIES_MAX = 1_000;
 
 export interface ClientSessionKeeperOptions {
@@ -26,7 +25,7 @@ export interface ClientSessionKeeperOptions {
 export class ClientSessionKeeper implements Part {
   readonly #o: ClientSessionKeeperOptions;
   #timer: Timer | undefined;
-  /** Notes of the term in which this member leads. */
+  /** The samples taken during this member's current term as the leader. */
   #notes: { readonly at: number; readonly index: LogIndex }[] = [];
   #term: Term | undefined;
   #proposing = false;
@@ -71,7 +70,7 @@ export class ClientSessionKeeper implements Part {
     const done = (): void => {
       this.#proposing = false;
     };
-    // If the proposal is lost, the next round tries again.
+    // If the proposal is lost, the next round retries.
     replica.propose({ kind: "clientExpire", term, clients }, Infinity, { onlyIn: term }).then(done, done);
   }
 }

@@ -7,8 +7,8 @@ import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 
 /**
- * Turns an error into the answer for the caller. An error that is neither a `GrpcError` nor a `StoreError` is a fault of
- * quorate: it is logged, and the caller learns no details.
+ * Maps an error to the gRPC error for the caller. An error that is neither a `GrpcError` nor a `StoreError` is a bug in
+ * quorate: it is logged, and the caller gets no details.
  */
 export function refusalFor(service: Service, exchange: HttpExchange, error: unknown, request?: Request): GrpcError {
   if (error instanceof GrpcError || StoreError.is(error)) return refusalOf(error, request);
@@ -18,7 +18,10 @@ export function refusalFor(service: Service, exchange: HttpExchange, error: unkn
   return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
 }
 
-/** Throws if the memory budget has no room for the response to a read. A client must get the result of a write. */
+/**
+ * Throws if the response to a read exceeds the memory budget. Writes are exempt, because the client must get their
+ * result.
+ */
 export function admitResponse({ account }: HttpExchange, request: Request | undefined, bytes: number): void {
   if (bytes <= REQUEST_OVERHEAD || request === undefined || account.hasRoom(bytes)) return;
   if (ruleOf(request, "changes") === "nothing") throw new StoreError("TOO_MANY_REQUESTS");

@@ -1,6 +1,6 @@
 /**
- * Serves the handlers of gRPC as JSON over HTTP, under etcd's paths, for `curl`, Patroni and other clients without
- * gRPC.
+ * The JSON gateway: serves the gRPC handlers as JSON over HTTP, under etcd's paths, for `curl`, Patroni and other
+ * clients without gRPC.
  */
 
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
@@ -26,7 +26,7 @@ import { admitRequest, callerOf } from "./identity.ts";
 
 const PREFIX = /^\/v3(?:beta)?(\/[^?]*)/;
 
-/** HTTP's status for each gRPC status. All others are 500. */
+/** The HTTP status for each gRPC status. All others map to 500. */
 const STATUS: Readonly<Record<number, number>> = {
   [GRPC.CANCELLED]: 499,
   [GRPC.INVALID_ARGUMENT]: 400,
@@ -135,7 +135,10 @@ export class Gateway {
     };
   }
 
-  /** Sends one part in each turn of the event loop, so that other calls go on meanwhile. Waits for slow callers. */
+  /**
+   * Sends one chunk per event loop iteration, so that other calls are served meanwhile. Waits for slow clients
+   * (backpressure).
+   */
   async #inParts(exchange: HttpExchange, parts: AnswerParts, isGone: () => boolean): Promise<void> {
     exchange.respond(200, headersFor(exchange));
     exchange.account.hold(parts.cost);
@@ -164,7 +167,7 @@ export class Gateway {
       if (!hasBegun) exchange.respond(status, headersFor(exchange));
       hasBegun = true;
     };
-    // Write each answer in one piece: some clients take each chunk for a whole answer.
+    // Write each response in one piece: some clients treat each chunk as a whole response.
     const write = (json: object): void => exchange.write(encodeUtf8(`${JSON.stringify(json)}\n`));
     const call: ServerStream<unknown> = {
       ...caller,
@@ -216,7 +219,7 @@ export class Gateway {
     };
     exchange.onEnd = () => {
       if (isOver) return;
-      // An unfinished request is decoded only for the error that it throws.
+      // An incomplete request is decoded only for the error that it throws.
       try {
         const rest = begun.join();
         begun.drop();
@@ -246,14 +249,17 @@ export class Gateway {
 const NOTHING = encodeUtf8("{}");
 
 /**
- * When somebody switches the users on, a stream ends as if the connection were lost, so that clients log in and come
- * back. Clients of the gateway do not come back by themselves, so they get the reason.
+ * When authentication is enabled, a stream ends as if the connection were lost, so that clients authenticate and
+ * reconnect. Gateway clients do not reconnect by themselves, so they get the cause instead.
  */
 function originOf(error: unknown): unknown {
   return StoreError.is(error, "CONNECTION_LOST") && StoreError.is(error.cause) ? error.cause : error;
 }
 
-/** The listener has already checked the origin, so the browser may show the answer to the page. */
+/**
+ * CORS headers. The listener has already checked the origin, so the browser may expose the response to the calling
+ * script.
+ */
 function headersFor({ request }: HttpExchange): Headers {
   const { origin } = request.headers;
   const json = { "content-type": "application/json", "x-content-type-options": "nosniff" };
@@ -277,7 +283,7 @@ function statusOf({ code }: GrpcError): number {
   return STATUS[code] ?? 500;
 }
 
-/** The error's text comes twice, because etcd has it in `error` up to 3.5, and only in `message` from 3.6 on. */
+/** The error message appears twice, because etcd has it in `error` up to 3.5, and only in `message` from 3.6 on. */
 function refuse(exchange: HttpExchange, refusal: GrpcError, status: number = statusOf(refusal)): void {
   const { code, message } = refusal;
   respond(exchange, status, encodeUtf8(JSON.stringify({ error: message, code, message, details: [] })));

@@ -1,4 +1,4 @@
-/** Serves the handlers as gRPC. Each HTTP exchange is one call. */
+/** The gRPC server. Each HTTP exchange is one call. */
 
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -30,14 +30,14 @@ export interface GrpcOptions {
   readonly service: Service;
   readonly handlers: readonly GrpcHandler[];
   readonly meter: { receivedBytes: number; sentBytes: number };
-  /** The most bytes of one message. */
+  /** The size limit for one message, in bytes. */
   readonly maxMessageBytes: number;
 }
 
 export class GrpcListener {
   readonly #o: GrpcOptions;
   readonly #byPath: ReadonlyMap<string, GrpcHandler>;
-  /** Resolves when the previous large answer was sent. */
+  /** Resolves when the previous large response has been sent. */
   #gathering: Promise<void> = Promise.resolve();
 
   constructor(options: GrpcOptions) {
@@ -58,7 +58,7 @@ export class GrpcListener {
     }
   }
 
-  /** The errors have etcd's texts, because some clients depend on them. */
+  /** The error messages match etcd's, because some clients depend on them. */
   #unknown(path: string): GrpcError {
     const [, service = "", method = ""] = path.slice(0, QUOTED_PATH_MAX).split("/");
     const isKnown = [...this.#byPath.keys()].some((known) => known.startsWith(`/${service}/`));
@@ -89,7 +89,7 @@ export class GrpcListener {
         const parts = handler.inParts?.(value);
         if (parts === undefined) {
           const message = framed(handler.method.response.encode(value, FRONT_BYTES));
-          // A write may have been applied. After this error, no client repeats the request.
+          // A write may have been applied. No client retries after this error.
           if (message.length > exchange.roomBytes) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
           admitResponse(exchange, own, message.length);
           send([message]);
@@ -131,9 +131,9 @@ export class GrpcListener {
       }
     };
     exchange.onData = (bytes) => {
-      // Ignore an error in the bytes after the request, because the request may already be applied.
+      // Ignore an error in the bytes after the request, because the request may already have been applied.
       if (!isAsked) this.#take(messages, bytes, ask, (error) => own === undefined && fail(error));
-      // The call has only one request.
+      // A unary call has only one request.
       if (isAsked) messages.drop();
       exchange.consumed(bytes.length);
     };
@@ -149,8 +149,8 @@ export class GrpcListener {
   }
 
   /**
-   * Encodes a large answer in parts, and serves other calls between them. The message begins with its length, so it can
-   * be sent only when all parts are ready. Only one answer is gathered at a time, because many would fill the memory.
+   * Encodes a large response in chunks, and serves other calls in between. The message begins with its length, so it
+   * can be sent only when all chunks are ready. Only one response is encoded at a time, to bound memory use.
    */
   async #gather(
     exchange: HttpExchange,
@@ -176,7 +176,7 @@ export class GrpcListener {
       exchange.account.hold(-parts.cost);
       done.resolve();
     }
-    // Other large answers may still wait in this connection.
+    // Other large responses may still be queued on this connection.
     if (FRONT_BYTES + length > exchange.roomBytes) throw new StoreError("TOO_MANY_REQUESTS");
     send([frontOf(length), ...gathered]);
   }
@@ -233,7 +233,7 @@ export class GrpcListener {
       messages.drop();
       serving.cancelled();
     };
-    // Some clients wait for the headers before they send a request.
+    // Some clients wait for the response headers before they send a request.
     if (!isOver) begin();
   }
 
@@ -262,7 +262,7 @@ function trailersOf({ code, message }: GrpcError): Headers {
   return { "grpc-status": String(code), "grpc-message": percentEncoded(message) };
 }
 
-/** Answers with headers only, which hold the error. */
+/** Sends the error as a Trailers-Only response. */
 function refuse(exchange: HttpExchange, refusal: GrpcError): void {
   exchange.respond(200, { ...HEADERS, ...trailersOf(refusal) });
   exchange.end();

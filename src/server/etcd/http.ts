@@ -1,6 +1,6 @@
 /**
- * `/health`, `/livez`, `/readyz`, `/metrics` and `/version`, as etcd answers them (etcd-semantics 12.4 to 12.6). They
- * need no login, and show no keys.
+ * The HTTP endpoints for health and metrics: `/health`, `/livez`, `/readyz`, `/metrics` and `/version`, as in etcd
+ * (etcd-semantics 12.4 to 12.6). They need no authentication, and expose no keys.
  */
 
 import { messageOf } from "../../base/errors.ts";
@@ -23,12 +23,12 @@ const JSON_TYPE = "application/json";
 /** How long `/health` waits for a leader, because a member that has just started does not know one yet. */
 const LEADER_MS = 500;
 
-/** The active alarms, in capitals as in etcd's answers. */
+/** The active alarms, in upper case as in etcd's responses. */
 const alarmsOf = (service: Service): readonly string[] => service.alarms().map(({ alarm }) => alarm.toUpperCase());
 
 async function read(service: Service, serializable: boolean, timeoutMs = service.requestTimeoutMs): Promise<void> {
   const { applyLagMs } = service;
-  // The read would wait for its whole timeout. A probe gives up long before that, and never learns the reason.
+  // The read would wait for its whole timeout. A probe times out long before that, and would never see the reason.
   if (!serializable && applyLagMs > APPLY_LAG_MS_MAX) {
     throw new Error(`applying is stalled: a committed entry has waited for ${Math.round(applyLagMs / 1_000)} s`);
   }
@@ -36,15 +36,18 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
   await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, THE_MEMBER);
 }
 
-/** Anybody may ask for `/metrics`, and making the page takes milliseconds. So requests this close together share one. */
+/**
+ * Any client may scrape `/metrics`, and rendering takes milliseconds. So scrapes this close together share one
+ * rendering.
+ */
 const METRICS_MS = 20;
-/** The memory of a request for a page while it waits. */
+/** The memory that one of these requests takes while it waits. */
 const PAGE_COST = 4 * REQUEST_OVERHEAD;
 
 export class HealthPages {
   readonly #service: Service;
   readonly #counts: { healthy: number; unhealthy: number };
-  /** Requests that wait for the next page of metrics. */
+  /** Scrapes that wait for the next rendering of the metrics. */
   #scrapes: ((answer: Promise<HttpAnswer>) => void)[] = [];
   #isRendering = false;
   #nextRenderAt = 0;
@@ -62,7 +65,7 @@ export class HealthPages {
       return;
     }
     serveReads(exchange, async (path) => {
-      // A probe may wait for a leader long after its caller has gone.
+      // A probe may wait for a leader long after its caller has disconnected.
       account.hold(PAGE_COST);
       try {
         const answer = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthAnswer(path, this.#service));
@@ -74,7 +77,7 @@ export class HealthPages {
     });
   }
 
-  /** The page is never older than the request. */
+  /** The metrics are never older than the request. */
   #metrics(): Promise<HttpAnswer> {
     return new Promise((resolve) => {
       this.#scrapes.push(resolve);
@@ -93,11 +96,11 @@ export class HealthPages {
       const begunAt = clock.now();
       const answer = healthAnswer("/metrics", this.#service);
       await answer.catch(() => {});
-      // With many watchers a page takes longer. Then the pause is longer too.
+      // With many watchers, rendering takes longer. Then the pause is longer too.
       this.#nextRenderAt = clock.now() + Math.min(1_000, Math.max(METRICS_MS, 9 * (clock.now() - begunAt)));
       for (const [i, resolve] of scrapes.entries()) {
         resolve(answer);
-        // Each response gets its own copy of the page.
+        // Yield regularly, because each response makes its own copy of the body.
         if (i % 16 === 15) await new Promise<void>((next) => clock.defer(next));
       }
     }
@@ -112,7 +115,7 @@ export async function healthAnswer(path: string, service: Service): Promise<Http
   if (route === "/metrics")
     return { status: 200, contentType: "text/plain; version=0.0.4; charset=utf-8", body: await service.metricsPage() };
   if (route === "/version") {
-    // etcd's clients decide by these versions which calls they may use.
+    // etcd's clients use these versions for feature detection.
     const release = { etcdserver: ETCD_VERSION, etcdcluster: ETCD_CLUSTER_VERSION, storage: ETCD_CLUSTER_VERSION };
     return { status: 200, contentType: JSON_TYPE, body: JSON.stringify({ ...release, quorate: VERSION }) };
   }

@@ -7,7 +7,10 @@ import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD } from "../../transport/memory-costs
 import type { Service } from "../service.ts";
 import type { Caller, GrpcHandler } from "./handlers.ts";
 
-/** Reads the headers of a call. The gateway's clients write `grpc-metadata-` before the names. Throws if the call is rejected. */
+/**
+ * Builds the `Caller` from a call's headers. Gateway clients prefix the header names with `grpc-metadata-`. Throws if
+ * the call is rejected.
+ */
 export function callerOf(
   { request, account }: HttpExchange,
   service: Service,
@@ -33,14 +36,17 @@ export function callerOf(
   return caller;
 }
 
-/** Throws if the member takes no request of `length` bytes from this caller now. */
+/** Admission control: throws if the member cannot accept a request of `length` bytes from this caller now. */
 export function admitRequest(service: Service, { identity, account, isKeepAlive }: Caller, length: number): void {
   if (length > UNAUTHENTICATED_REQUEST_BYTES && !service.isAuthenticated(identity)) throw unauthenticated(identity);
   if (isKeepAlive && length <= KEEP_ALIVE_BYTES && !account.isUnauthenticated) return;
   if (!account.hasRoom(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
 }
 
-/** `token` is the header with the token, alone or after `Bearer`. The certificate counts only if there is no token. */
+/**
+ * `token` is the header with the auth token, alone or after `Bearer`. The client certificate counts only if there is no
+ * token.
+ */
 function identityOf(token: string | undefined, { certificateName: name }: HttpRequest): Identity {
   if (token !== undefined) return { token: token.replace(/^Bearer /, ""), isForOneCall: true };
   return name === undefined ? NOBODY : { name };

@@ -1,4 +1,7 @@
-/** Serves etcd's own clients: gRPC, JSON under `/v3/`, and the pages of http.ts. */
+/**
+ * The listener for the etcd v3 API: routes to gRPC, the JSON gateway under `/v3/`, and the health and metrics endpoints
+ * of http.ts.
+ */
 
 import type { Clock } from "../../platform/clock.ts";
 import type { HttpExchange } from "../../transport/http-exchange.ts";
@@ -13,9 +16,9 @@ import { watchHandler } from "./watch.ts";
 
 export interface EtcdListenerOptions {
   readonly clock: Clock;
-  /** The most bytes of one message from a client. */
+  /** The size limit for one message from a client, in bytes. */
   readonly maxMessageBytes: number;
-  /** With false, only the pages of http.ts are served. Default true. */
+  /** If false, only the endpoints of http.ts are served. Default: true. */
   readonly etcdApi?: boolean | undefined;
 }
 

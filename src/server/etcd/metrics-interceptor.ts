@@ -1,6 +1,6 @@
 /**
- * Counts the calls of etcd's clients, as etcd does. It wraps each handler, so gRPC and the JSON gateway need no code
- * for it.
+ * gRPC server metrics, as etcd has them. The meter wraps each handler, so gRPC and the JSON gateway need no code for
+ * it.
  */
 import { Histogram } from "../../base/histogram.ts";
 import type { Clock } from "../../platform/clock.ts";
@@ -16,7 +16,7 @@ import {
   type Unary,
 } from "./handlers.ts";
 
-/** The most client versions that are counted apart. Clients may send any text, and Prometheus keeps them all. */
+/** Limits the cardinality of the client version label. Clients may send any string, and Prometheus keeps them all. */
 const VERSIONS_MAX = 20;
 /** Short, because a version stays in every page of `/metrics`. */
 const VERSION = /^\d{1,3}\.\d{1,3}$/;
@@ -72,7 +72,7 @@ export class Meter implements ListenerMetrics {
       answer: (request, caller, signal) => {
         const begunAt = this.#begin(call, caller, "unary");
         const answering = handler.answer(request, caller, signal);
-        // Count the end of the call without delaying its answer.
+        // Record the completion without delaying the response.
         answering.then(
           () => this.#end(call, begunAt, GRPC.OK),
           (error) => this.#end(call, begunAt, refusalOf(error, handler.own?.(request)).code),

@@ -1,4 +1,4 @@
-/** etcd's streams except watches. */
+/** Handlers for etcd's streaming gRPC methods, except watches. */
 
 import { sha256 } from "@noble/hashes/sha2.js";
 import { onceAborted } from "../../base/abort.ts";
@@ -26,12 +26,12 @@ import type { Service } from "../service.ts";
 import { type Caller, type GrpcHandler, type Streaming, streamed } from "./handlers.ts";
 import { healthOf } from "./unary.ts";
 
-/** The most unanswered renewals on one stream. */
+/** The limit for keep-alive requests in flight on one stream. */
 const RENEWALS_MAX = 16_384;
 
 /**
- * Calls `ended` when the member has had no leader for long, or stops. For this, it opens a watch stream without
- * watchers, which ends in these cases.
+ * Calls `ended` when the member has been without a leader for too long, or stops. It opens a watch stream without
+ * watchers, which ends in exactly these cases.
  */
 function untilLeaderless(service: Service, ended: (error: StoreError) => void): ServedWatch {
   return service.watch({ writable: true, send() {}, ended }, { requireLeader: true }, THE_MEMBER);
@@ -47,7 +47,7 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
         leader?.close();
         call.end(error);
       };
-      // This takes a watch stream. The stream of an unauthenticated caller ends with its first request anyway.
+      // This costs a watch stream. The stream of an unauthenticated caller fails on its first request anyway.
       const leader =
         call.requireLeader && service.isAuthenticated(call.identity) ? untilLeaderless(service, end) : undefined;
       return {
@@ -61,7 +61,7 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
           const release = (): void => call.account.hold(-REQUEST_OVERHEAD);
           call.account.hold(REQUEST_OVERHEAD);
           renewing.then(release, release);
-          // Answers have the order of the requests. The first error ends the stream.
+          // Responses are sent in request order. The first error ends the stream.
           last = Promise.all([last, renewing]).then(([, response]) => {
             underWay -= 1;
             call.send(response);
@@ -93,8 +93,8 @@ async function* rangeParts(
   const read = async (part: RangeRequest): Promise<Response<RangeResult>> =>
     (await service.handle(part, { timeoutMs, signal }, identity)) as Response<RangeResult>;
   if (!isByKey) {
-    // The next part would begin after the last key, which is not the highest one in this order. So there is only one
-    // part. (In this case, etcd repeats some keys and leaves out others.)
+    // The next chunk would begin after the last key, which is not the highest key in this sort order. So there is only
+    // one chunk. (In this case, etcd duplicates some keys and omits others.)
     const { header, result } = await read(request);
     const { kvs, more, count } = result;
     yield { header, kvs, more, count };
@@ -109,7 +109,7 @@ async function* rangeParts(
   const { limit = 0, revision = 0 } = request;
   const all = limit > 0 ? Math.min(limit, count) : count;
   let left = all;
-  // All parts are read at one revision. This member has applied it, so the reads are serializable.
+  // All chunks are read at one revision. This member has applied it, so serializable reads are enough.
   const parts = { ...request, revision: revision > 0 ? revision : header.revision, serializable: true };
   for await (const { result } of pagesOf(parts, read)) {
     const { kvs } = result;
@@ -188,7 +188,7 @@ export function streamHandlers(service: Service): readonly GrpcHandler[] {
     streamed(SNAPSHOT, (_, caller, signal) => snapshotBlobs(service, caller, signal)),
     streamed(HEALTH_WATCH, async function* ({ service: name }, _, signal) {
       yield { status: healthOf(service, name) };
-      // Stay open until the caller leaves or the member stops.
+      // Stay open until the caller cancels or the member stops.
       await new Promise<void>((resolve) => onceAborted(signal, resolve));
     }),
   ];

@@ -1,4 +1,4 @@
-/** etcd's calls with one answer. Most of them are requests that quorate has too. */
+/** Handlers for etcd's unary gRPC methods. Most of them map directly to a quorate request. */
 
 import { StoreError } from "../../base/errors.ts";
 import {
@@ -21,7 +21,7 @@ import { rangeCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 import type { AnswerParts, Caller, GrpcHandler, Unary } from "./handlers.ts";
 
-/** Requests that could run for long after their caller has given up. */
+/** Requests that could keep running long after their caller has cancelled. */
 function isLong(request: Request): boolean {
   return (
     ruleOf(request, "waits") ||
@@ -31,8 +31,8 @@ function isLong(request: Request): boolean {
 }
 
 /**
- * Reports etcd's version instead of quorate's, because clients decide by it which calls they may use. `/version` shows
- * both versions.
+ * Reports etcd's version instead of quorate's, because clients use it for feature detection. `/version` shows both
+ * versions.
  */
 function asEtcd(response: Response): Response {
   const { header, result } = response;

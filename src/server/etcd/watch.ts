@@ -1,4 +1,4 @@
-/** etcd's watch streams. */
+/** The handler for etcd's `Watch` gRPC stream. */
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import { type EtcdWatchRequest, WATCH } from "../../protocol/etcd/messages.ts";
@@ -8,8 +8,8 @@ import type { Service } from "../service.ts";
 import type { Caller, Streaming } from "./handlers.ts";
 
 /**
- * After a lost connection, some clients resume from the revision in the last header. Old events come in batches, so the
- * header must have the revision of the last event, or the client would miss later ones.
+ * After a lost connection, some clients resume from the revision in the last header. Historical events come in batches,
+ * so the header must have the revision of the last event, or the client would miss later ones.
  */
 function stamped(response: WatchResponse): WatchResponse {
   const { header, events } = response;
@@ -18,8 +18,8 @@ function stamped(response: WatchResponse): WatchResponse {
 }
 
 /**
- * `watch_once()` and the locks of Python's etcd3 raise an error if a response has no event. That client never resumes a
- * watch by itself, so it does not need progress notifications.
+ * `watch_once()` and the locks of Python's etcd3 raise an error if a response has no events. That client never resumes
+ * a watch by itself, so it does not need progress notifications.
  */
 function acceptsEmptyResponses({ userAgent }: Caller): boolean {
   return !userAgent.includes("grpc-python");
@@ -29,13 +29,15 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Watc
   return {
     method: WATCH,
     open(call) {
-      /** Watchers that were requested and have not ended. */
+      /** The number of watchers that were requested and are not yet cancelled. */
       let left = 0;
-      /** Watchers that a compaction has ended. If the client cancels one, a second `canceled` comes for it. */
+      /**
+       * Watchers that a compaction has cancelled. If the client cancels one too, it gets a second `canceled` response.
+       */
       const compacted = new Set<number>();
       let isHalfClosed = false;
-      // A half-closed stream gets no more watchers. Some clients of the HTTP gateway ignore `canceled`, and wait for
-      // the end of the stream.
+      // A half-closed stream gets no more watchers. Some gateway clients ignore `canceled`, and wait for the end of the
+      // stream.
       const endIfIdle = (): void => {
         if (!call.isGateway || !isHalfClosed || left > 0) return;
         flow.close();
@@ -71,7 +73,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Watc
           if (request.kind === "ignored") return;
           if (request.kind === "create") {
             left += 1;
-            // The decoder turns all larger ids into this number, so several watchers would get the same id.
+            // The decoder clamps all larger ids to this number, so several watchers would get the same id.
             if (Math.abs(request.watchId ?? 0) === Number.MAX_SAFE_INTEGER) {
               flow.close();
               call.end(new StoreError("INVALID_REQUEST", { message: "quorate: a watch id must be below 2^53 - 1" }));

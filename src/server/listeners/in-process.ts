@@ -1,7 +1,7 @@
 /**
- * The channel of a client in the member's process. The client passes a copy of each request, and gets a copy of each
- * answer, so client and member share no bytes. As over a socket, each call ends at its deadline or when its signal
- * aborts, and all calls end at `close`.
+ * The in-process channel, for a client in the member's process. The client passes a copy of each request and gets a
+ * copy of each response, so client and member share no bytes. As over a socket, a call fails at its deadline or when
+ * its signal aborts, and `close` fails all calls.
  */
 import { copyBytes } from "../../base/bytes.ts";
 import { deferred } from "../../base/deferred.ts";
@@ -36,11 +36,14 @@ type Answering = Pick<Service, "clock" | "stopped" | "answer" | "answerNow" | "w
 export class InProcessChannel implements Channel {
   readonly #service: Answering;
   readonly #identity: Identity;
-  /** The controller tells the member that the caller has given up. Only requests that wait for other clients have one. */
+  /**
+   * The controller signals to the member that the caller has given up. Only requests that wait for other clients have
+   * one.
+   */
   readonly #calls: WaitingCalls<AbortController | undefined>;
   readonly #watching = new Map<WatchFlow, WatchReceiver>();
   readonly #closed = deferred<void>();
-  /** Many requests need no I/O here. A loop that polls with them must not starve the member. */
+  /** Many requests need no I/O here. A polling loop must not starve the member. */
   readonly #slice: TimeSlice;
   #isClosed = false;
 
@@ -56,7 +59,7 @@ export class InProcessChannel implements Channel {
     });
   }
 
-  /** The promise is made only when somebody asks for it, because it stays in memory until the member ends. */
+  /** The promise is created on demand, because it stays in memory until the member stops. */
   get closed(): Promise<void> {
     return Promise.race([this.#closed.promise, this.#service.stopped.then(() => {})]);
   }
@@ -99,7 +102,8 @@ export class InProcessChannel implements Channel {
       clock.defer(() => receiver.ended(error));
       return { request() {}, consumed() {}, close() {} };
     }
-    // Call back in a later turn, as with a socket: the caller's code must not run before its call has returned.
+    // Call back in a later event loop iteration, as a socket would: the caller's code must not run before its call has
+    // returned.
     const later = (callback: () => void): void => {
       clock.defer(() => {
         if (this.#watching.has(flow)) callback();
@@ -152,7 +156,7 @@ export class InProcessChannel implements Channel {
 
 const closed = (): StoreError => new StoreError("CANCELLED", { message: CLOSED });
 
-/** Names each field, because a spread costs ten times as much. */
+/** Lists each field, because a spread costs ten times as much. */
 function ownHeader({ clusterId, memberId, revision, raftTerm }: ResponseHeader): ResponseHeader {
   return new Header(clusterId, memberId, revision, raftTerm);
 }

@@ -1,4 +1,4 @@
-/** Listens for clients. WebSockets, the web page and etcd's clients share one port. */
+/** The client listeners. WebSockets, the web UI and etcd's clients share one port. */
 
 import type { Clock } from "../../platform/clock.ts";
 import { webSocketUrl } from "../../protocol/urls.ts";
@@ -23,7 +23,7 @@ export class Listeners {
   readonly etcd: EtcdListener;
   readonly #o: ListenersOptions;
   #listener: ClientListener | undefined;
-  /** Where clients reach the member. Undefined if it does not listen. */
+  /** The advertised client URL. Undefined if the member does not listen. */
   url: string | undefined;
 
   constructor(service: Service, options: ListenersOptions) {

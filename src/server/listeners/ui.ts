@@ -1,7 +1,7 @@
 /**
- * The member's web page, at `/ui/`. Any other page in the same browser can send requests here too. So this file decides
- * which origins and hosts may use the page, and what its requests may do. All requests of the page go to paths below
- * `/ui/`, so a proxy can forward only these paths.
+ * Serves the member's web UI at `/ui/`. Any other site in the same browser can send requests here too. So this file
+ * decides which origins and hosts may use the web UI, and what its requests may do. All requests of the web UI go to
+ * paths below `/ui/`, so a proxy can forward only these paths.
  */
 import { decodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -22,18 +22,18 @@ export interface PageOptions {
   readonly listenClientUrl?: string | undefined;
   readonly advertiseClientUrl?: string | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
-  /** The page shows a real etcd, which tells less than quorate. */
+  /** The web UI shows a real etcd, which reports less than quorate. */
   readonly isEtcd?: boolean | undefined;
-  /** Who has logged in before the page was opened. */
+  /** The user who authenticated before the web UI was opened. */
   readonly user?: string | undefined;
 }
 
 /**
- * A proxy may check the decoded path, but forward the encoded one. So decode the path here too, and look for `ui`
- * anywhere in it.
+ * A proxy may check the decoded path, but forward the encoded one. So decode the path here too, and match `ui` anywhere
+ * in it.
  */
 function isOfPage(path: string): boolean {
-  // This quick test is for the calls of etcd's clients, which come here too.
+  // A fast path for the calls of etcd's clients, which pass through here too.
   if (!/ui|%/i.test(path)) return false;
   const [route = ""] = path.split("?", 1);
   try {
@@ -43,7 +43,7 @@ function isOfPage(path: string): boolean {
   }
 }
 
-/** The part of a member that the page's door uses. */
+/** The part of a member that `PageDoor` uses. */
 export type PageHost = Pick<Service, "members" | "userName" | "log">;
 
 export class PageDoor {
@@ -61,9 +61,9 @@ export class PageDoor {
   }
 
   /**
-   * The origin must equal the address to which the browser has sent the request. This refuses the pages of strangers.
-   * But a stranger can point a host name of his own at this member (DNS rebinding). So the host name must also be known
-   * here.
+   * The same-origin check: the origin must equal the address to which the browser sent the request. This rejects
+   * requests from untrusted sites. But an attacker can point their own host name at this member (DNS rebinding). So the
+   * host name must also be known here.
    */
   readonly judge = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
     if (!isOfPage(path)) return undefined;
@@ -75,17 +75,17 @@ export class PageDoor {
     return this.isOurHost(host) || "this host name is not allowed: list its origin in the member's allowed origins";
   };
 
-  /** Whether a `Host` header names this member. After DNS rebinding, the header has the name of the stranger's page. */
+  /** Whether a `Host` header names this member. After DNS rebinding, the header has the attacker's host name. */
   readonly isOurHost = (host: string): boolean => {
     const name = host.replace(/:\d*$/, "").toLowerCase();
-    // Nobody can point these names elsewhere by DNS. Browsers read a name that ends in a number as an IPv4 address.
+    // DNS cannot rebind these names. Browsers parse a name that ends in a number as an IPv4 address.
     if (/^(\d+(\.\d+){3}|\[.*\]|localhost)$/.test(name)) return true;
     const { advertiseClientUrl, listenClientUrl, allowedOrigins = [] } = this.#o;
     const urls = this.#service.members().flatMap(({ clientUrls }) => clientUrls);
     return [...urls, advertiseClientUrl, listenClientUrl, ...allowedOrigins].some((url) => url && hostOf(url) === name);
   };
 
-  /** Returns false if the request is not for the page. */
+  /** Returns false if the request is not for the web UI. */
   serve(exchange: HttpExchange): boolean {
     const { path, method } = exchange.request;
     if (!isOfPage(path)) return false;
@@ -93,7 +93,7 @@ export class PageDoor {
     if (method !== "GET" && method !== "HEAD") {
       sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
     } else if (route.endsWith("/ui")) {
-      // Relative, because a proxy may have removed the beginning of the path.
+      // A relative redirect, because a proxy may have stripped a prefix of the path.
       sendAnswer(exchange, textAnswer(308, ""), { location: "ui/" });
     } else if (!route.endsWith("/ui/")) {
       sendAnswer(exchange, textAnswer(404, "not found\n"));
@@ -104,7 +104,9 @@ export class PageDoor {
     return true;
   }
 
-  /** Returns the check for requests from the page. `undefined` if the connection does not come from the page. */
+  /**
+   * Returns the permission check for requests from the web UI, or `undefined` if the connection does not come from it.
+   */
   guard(connection: { readonly path?: string | undefined; readonly remote: string }): PageGuard | undefined {
     if (connection.path === undefined || !isOfPage(connection.path)) return undefined;
     return (request, identity, isAuthenticated = true) => {
@@ -113,7 +115,7 @@ export class PageDoor {
         const message = `quorate: the page may not do this here: the member's option "ui" is "${this.#mode}"`;
         throw new StoreError("PERMISSION_DENIED", { message });
       }
-      // An unauthenticated caller changes nothing, and must not fill the log.
+      // An unauthenticated caller changes nothing, and must not flood the log.
       if (request === "watch" || need !== "edit" || !isAuthenticated) return;
       const { kind } = request;
       const user = this.#service.userName(identity);
@@ -130,7 +132,7 @@ function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: Page
     sendAnswer(exchange, textAnswer(404, "this build of quorate has no page\n"));
     return;
   }
-  // Browsers take gzip, and `curl` without `--compressed` does not.
+  // Browsers accept gzip, but `curl` without `--compressed` does not.
   const isCompressed = /\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))/i.test(exchange.request.headers["accept-encoding"] ?? "");
   const html = isCompressed ? file.gzip : file.html;
   exchange.respond(200, {

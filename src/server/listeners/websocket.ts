@@ -1,6 +1,7 @@
 /**
- * The member's end of a client's connection. Requests from one frame are handled in one turn, and answers of one turn
- * share a frame. A client that breaks the protocol, or does not read its answers, loses the connection.
+ * The WebSocket server: the member's end of a client connection. The requests of one frame are handled in one event
+ * loop iteration, and the responses of one iteration share a frame. A client that violates the protocol, or does not
+ * read its responses, is disconnected.
  */
 
 import { decodeUtf8, get32 } from "../../base/bytes.ts";
@@ -63,7 +64,7 @@ export type SocketHost = Pick<
   | "answerNow"
   | "watch"
 > &
-  // Without it, the host checks no logins itself.
+  // If absent, the host does no authentication itself.
   Partial<Pick<Service, "isAuthenticated">>;
 
 export interface ClientListenerOptions {
@@ -72,25 +73,31 @@ export interface ClientListenerOptions {
   readonly url: string;
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
-  /** The memory for all connections. Default: no limit. */
+  /** The memory budget for all connections. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
   /** See `ListenOptions`. */
   readonly http2?: boolean | undefined;
-  /** The member's own page, for browsers. Default: none. */
+  /** The member's web UI. Default: none. */
   readonly page?: PageDoor | undefined;
-  /** Gets HTTP requests that do not ask for a WebSocket. Default: they get 404. */
+  /** Receives HTTP requests that are not WebSocket upgrades. Default: they get 404. */
   readonly onRequest?: (exchange: HttpExchange) => void;
-  /** The most unanswered requests of one connection. Default 16,384. */
+  /** The maximum number of requests in flight per connection. Default 16,384. */
   readonly maxCalls?: number | undefined;
-  /** The most bytes of the unanswered requests of one connection. Default 64 MiB. */
+  /** The maximum bytes of the requests in flight per connection. Default 64 MiB. */
   readonly maxCallBytes?: number | undefined;
-  /** If this many bytes wait for the client to read them, further requests are refused. Default 16 MiB. */
+  /**
+   * Backpressure: if this many bytes are waiting for the client to read them, further requests are rejected. Default 16
+   * MiB.
+   */
   readonly refuseBacklogBytes?: number | undefined;
-  /** If this many bytes wait for the client to read them, the next answer closes the connection. Default 256 MiB. */
+  /**
+   * If this many bytes are waiting for the client to read them, the next response closes the connection. Default 256
+   * MiB.
+   */
   readonly maxBacklogBytes?: number | undefined;
   /** How long a new connection may take to send its hello. Default 5,000. */
   readonly handshakeMs?: number | undefined;
-  /** A client that has sent nothing for this long counts as gone. Default 30,000. */
+  /** A client that has sent nothing for this long is considered dead. Default 30,000. */
   readonly idleMs?: number | undefined;
 }
 
@@ -105,27 +112,33 @@ interface Limits {
 }
 
 const BEAT_MS = 500;
-/** A client that has connected too early hears the reason after this many beats. That is before it gives up. */
+/**
+ * A client that connects before the cluster is bootstrapped gets the reason after this many ticks, which is before it
+ * gives up.
+ */
 const EARLY_BEATS = 2;
-/** If this many bytes wait to leave, watch streams pause for `WATCH_RETRY_MS`. */
+/** If this many bytes are queued for sending, watch streams pause for `WATCH_RETRY_MS`. */
 const WATCH_BACKLOG_BYTES = 1 << 20;
 const WATCH_RETRY_MS = 5;
 /**
- * A member that has had no leader for long gives each call that needs one only this much time. The member is probably
- * cut off, and the client still has time to ask another one.
+ * If a member has had no leader for a long time, each call that needs one gets only this timeout. The member is
+ * probably partitioned, and the client still has time to try another one.
  */
 const CUT_OFF_MS = 100;
-/** The longest message before the hello, so that a stranger takes little memory. */
+/** The maximum message size before the hello, so that an untrusted client takes little memory. */
 const GREETING_BYTES_MAX = 4_096;
-/** The most messages in a frame, which is handled in one turn. A client's frame of `FRAME_BYTES` has fewer. */
+/**
+ * The maximum number of messages in a frame, which is handled in one event loop iteration. A client's frame of
+ * `FRAME_BYTES` has fewer.
+ */
 const FRAME_MESSAGES_MAX = 32_768;
-/** A message of an unauthenticated connection counts as this many, and one with a token to verify as 16 times more. */
+/** The weight of a message on an unauthenticated connection. A message with a token to verify weighs 16 times more. */
 const UNAUTHENTICATED_WEIGHT = 32;
 const TOKEN_WEIGHT = 16 * UNAUTHENTICATED_WEIGHT;
-/** The most bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to check. */
+/** The maximum bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to validate. */
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
-/** File descriptors that are reserved for the member: for its log, its state, snapshots, and other members. */
+/** File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. */
 export const NOT_FOR_CLIENTS = 56;
 
 export class ClientListener {
@@ -190,7 +203,7 @@ export class ClientListener {
     return listener.url;
   }
 
-  /** Sends the answers that are ready, then ends every connection. Safe to call twice. */
+  /** Sends the responses that are ready, then closes every connection. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true;
     this.#beat?.cancel();
@@ -217,14 +230,14 @@ export class ClientListener {
   }
 }
 
-/** An unanswered request. The service calls it directly, because a promise would be a large part of a put's cost. */
+/** A request in flight. The service calls it directly, because a promise would be a large part of a put's cost. */
 class OpenRequest implements Waiter<Response> {
   readonly number: number;
   readonly size: number;
-  /** The memory that the connection's account holds for this request. */
+  /** The memory charged to the connection's account for this request. */
   readonly cost: number;
   /**
-   * Set only if the client can cancel this call, or if the request waits for other clients. A controller costs time.
+   * Set only if the client can cancel this call, or if the request waits for other clients. A controller is expensive.
    */
   readonly cancel: AbortController | undefined;
   readonly #session: SocketSession;
@@ -263,13 +276,13 @@ class SocketSession {
   /** Not a `NumberMap`: the client chooses the numbers, and some numbers would make such a map slow. */
   readonly #calls = new Map<number, OpenRequest>();
   readonly #flows = new Map<number, WatchFlow>();
-  /** Watch streams that pause until the client has read more. */
+  /** Watch streams that are paused until the client has read more. */
   #blocked = new Set<number>();
   #retry: Timer | undefined;
   #callBytes = 0;
   #greeted = false;
   #knowsLeader = false;
-  /** The client has connected before the cluster has begun. */
+  /** The client connected before the cluster was bootstrapped. */
   #isEarly = false;
   /** A frame is being read, so more requests may follow. */
   #isReading = false;
@@ -278,7 +291,7 @@ class SocketSession {
   /** The bytes of the unauthenticated calls so far in this frame. */
   #unauthenticatedBytes = 0;
   #silentBeats = 0;
-  /** The user that the client has logged in as. */
+  /** The identity that the client has authenticated as. */
   #identity: Identity;
   #writer: FrameWriter | undefined;
   #lastFrameBytes = 1_024;
@@ -306,7 +319,7 @@ class SocketSession {
     connection.onClose = () => this.#end();
   }
 
-  /** Counts beats and not time, so that clients do not look silent after a pause of this process. */
+  /** Counts ticks rather than time, so that clients do not look idle after a pause of this process. */
   beat(): void {
     this.#silentBeats += 1;
     if (!this.#greeted && this.#isEarly && this.#silentBeats > EARLY_BEATS) {
@@ -360,7 +373,7 @@ class SocketSession {
   };
 
   #onMessage(message: Uint8Array): void {
-    // An earlier message of this frame may have ended the connection.
+    // An earlier message of this frame may have closed the connection.
     if (this.#closed) return;
     const type = message[0];
     if (!this.#account.isUnauthenticated) this.#frameWeight += 1;
@@ -412,8 +425,8 @@ class SocketSession {
   }
 
   /**
-   * The client compares the cluster's id with the one that it knows, so the member first waits for the final id. A
-   * client that hears nothing for long tries the other members.
+   * The client compares the cluster id with the one that it knows, so the member first waits for the final id. A client
+   * that gets no response for long tries the other members.
    */
   #onHello(message: Uint8Array): void {
     const version = decodeClientHello(message, 1);
@@ -437,7 +450,7 @@ class SocketSession {
     if (this.#account.isUnauthenticated && this.#isAuthenticated) this.#account.authenticate();
   }
 
-  /** Throws if the message is too large for a caller without a valid login. */
+  /** Throws if the message is too large for an unauthenticated caller. */
   #checkSize({ length }: Uint8Array): void {
     this.#noteLogin();
     if (length > UNAUTHENTICATED_REQUEST_BYTES && !this.#isAuthenticated) throw unauthenticated(this.#identity);
@@ -453,7 +466,7 @@ class SocketSession {
     this.#flush();
     this.#greeted = true;
     this.#silentBeats = 0;
-    // Close only now: the client has the member's hello, and can see there that the versions differ.
+    // Close only now: the client has the member's hello, from which it can see that the versions differ.
     if (version !== PROTOCOL_VERSION) {
       this.close(`protocol version ${version} is not spoken here, only ${PROTOCOL_VERSION}`);
       return;
@@ -603,11 +616,11 @@ class SocketSession {
     if (this.#closed) return;
     this.#calls.delete(number);
     this.#callBytes -= size;
-    // If no other answer can join this frame, it leaves now, and not at the end of the turn.
+    // If no other response can join this frame, send it now rather than at the end of the event loop iteration.
     const isLast = this.#calls.size === 0 && !this.#isReading;
     if (isLast) this.#writer ??= new FrameWriter(this.#lastFrameBytes);
     if (response !== undefined) this.#respond(number, response);
-    // A client that has cancelled a call expects no answer.
+    // A client that has cancelled a call expects no response.
     else if (cancel?.signal.aborted !== true) {
       this.#fail(number, error);
     }
@@ -615,7 +628,7 @@ class SocketSession {
   }
 
   #respond(call: number, response: Response): void {
-    // The client can repeat a read, but it must learn the result of a write.
+    // The client can retry a read, but it must learn the result of a write.
     if (this.#backlog > this.#limits.refuseBacklogBytes && isRead(response.result)) {
       this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
       return;
@@ -655,7 +668,7 @@ class SocketSession {
     if (writer.length >= FRAME_BYTES) this.#flush();
   }
 
-  /** Bytes of answers that have not left yet. */
+  /** The bytes of responses that are not sent yet. */
   get #backlog(): number {
     return this.#connection.bufferedBytes + (this.#writer?.length ?? 0);
   }

@@ -1,6 +1,7 @@
 /**
- * Acts when this member's state hash differs from that of a quorum (docs/internals/decisions/0036). The member alerts, is no
- * longer ready, and gives up leadership. It stops only if the hash of its keys (`hashKv`) differs too.
+ * The corruption check. Acts when this member's state hash differs from that of a quorum
+ * (docs/internals/decisions/0036). The member raises an alert, reports that it is not ready, and gives up leadership.
+ * It stops only if the hash of its keys (`hashKv`) differs too.
  */
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { agreeingQuorum } from "../../health/checks.ts";
@@ -11,11 +12,11 @@ import type { HashKvResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Machine } from "../../state-machine/state-machine.ts";
 
-/** The longest time for `hashKv`, which reads all keys. */
+/** The timeout for `hashKv`, which reads all keys. */
 const HASH_KV_MS = 60_000;
-/** After each `hashKv` that proves nothing, twice as many rounds are skipped, up to this many. */
+/** Backoff: each inconclusive `hashKv` doubles the number of skipped rounds, up to this limit. */
 const SKIPPED_MAX = 32;
-/** A leader accepts no writes during a transfer. So it tries only once in this many election timeouts. */
+/** A leader accepts no writes during a leadership transfer. So it tries only once in this many election timeouts. */
 const TRANSFER_TIMEOUTS = 3;
 
 export interface ConsistencyOptions {
@@ -28,7 +29,7 @@ export interface ConsistencyOptions {
 }
 
 interface Mismatch {
-  /** The state whose hash differs. A snapshot replaces it, and so ends the mismatch. */
+  /** The state machine whose hash differs. Installing a snapshot replaces it, which clears the mismatch. */
   readonly machine: Machine;
   /** The voters that agree with each other. */
   quorum: readonly MemberId[];
@@ -54,12 +55,12 @@ export class ConsistencyCheck {
     this.#transfers?.cancel();
   }
 
-  /** `members` are the newest figures of all members. This member's figures are those of `machine`. */
+  /** `members` are the current stats of all members. This member's stats were read from `machine`. */
   async round(members: readonly MemberVitals[], machine: Machine): Promise<void> {
     const { replica } = this.#o;
     if (machine !== replica.machine) return;
     const found = agreeingQuorum(replica.id, members, replica.conf.voters);
-    // Without a quorum that can be compared, nothing new is known.
+    // Without a comparable quorum, the round is inconclusive.
     if (found === undefined) return;
     if (found.isSame) {
       this.#mismatch = undefined;
@@ -90,17 +91,17 @@ export class ConsistencyCheck {
     return this.#mismatch;
   }
 
-  /** A leader would send its state to other members, as a snapshot. */
+  /** As the leader, this member could spread its state to others in a snapshot. */
   #giveUpLeadership(): void {
     if (this.hasMismatch) void this.#o.replica.handOver(this.#mismatch!.quorum);
   }
 
-  /** True only if a quorum of voters has one hash of its keys, and this member has another one. */
+  /** True only if a quorum of voters agrees on the hash of the keys, and this member has a different one. */
   async #keysDiffer(voters: readonly MemberId[], revision: number): Promise<boolean> {
     const { clock, replica, hashKv } = this.#o;
     const deadline = clock.now() + HASH_KV_MS;
     const asked = voters.map((id) => replica.ask(id, { kind: "hashKv", revision }, deadline));
-    // A member may be down, have compacted the revision, or run a release without this call. That proves nothing.
+    // A member may be down, have compacted the revision, or run a release without this call. That is inconclusive.
     const [own, ...others] = await Promise.all(
       [hashKv(revision, deadline), ...asked].map((hash) => hash.catch(() => undefined)),
     );

@@ -1,7 +1,7 @@
 /**
- * Logs each problem of the cluster (a finding, health/findings.ts) when it begins, and again when it ends. The leader
- * does so for the whole cluster. While there is no leader, each member does. Each round also compares the state
- * hashes (consistency.ts).
+ * Logs each health issue of the cluster (checks.ts) when it appears, and again when it is resolved. The leader does
+ * this for the whole cluster. While there is no leader, every member does. Each round also compares the state hashes
+ * (consistency.ts).
  */
 
 import { type Finding, findings } from "../../health/checks.ts";
@@ -18,7 +18,7 @@ export interface HealthLogOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly replica: Replica;
-  /** Asks all members. */
+  /** Collects the stats of all members. */
   readonly vitals: () => Promise<VitalsResult>;
   readonly consistency: ConsistencyCheck;
   readonly isLeaderless: () => boolean;
@@ -27,7 +27,7 @@ export interface HealthLogOptions {
 export class HealthLog {
   readonly #o: HealthLogOptions;
   #timer: Timer | undefined;
-  /** The findings that the log has, by id and text. */
+  /** The issues that have been logged, by id and text. */
   #known: ReadonlyMap<string, Finding> = new Map();
 
   constructor(options: HealthLogOptions) {

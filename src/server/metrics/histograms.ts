@@ -1,14 +1,10 @@
-/**
- * What takes a member how long. All other figures are rows in registry.ts.
- */
+/** The latency histograms of a member. All other metrics are rows in registry.ts. */
 import { Histogram } from "../../base/histogram.ts";
 import type { Figures } from "../../health/stats.ts";
 import type { Timings } from "../../replica/observer.ts";
 import { RecentHistogram } from "./windowed-histogram.ts";
 
-/**
- * Measures how long a member's work takes. `NodeMetrics` adds the figures of the process, and the page for Prometheus.
- */
+/** Records the latencies of a member. `NodeMetrics` adds the process metrics, and renders `/metrics`. */
 export class MetricsSink implements Timings {
   readonly #write = new RecentHistogram(
     "quorate_write_duration_seconds",
@@ -49,21 +45,18 @@ export class MetricsSink implements Timings {
     this.#range.observe(seconds, String(isRead));
   }
 
-  /** The 99th percentiles since the last call, in seconds. */
+  /** The p99 latencies since the last call, in seconds. */
   lately(): Lately {
     return { write: this.#write.lately(0.99), fsync: this.#fsync.lately(0.99) };
   }
 
-  /**
-   * `NodeMetrics` returns the figures of the process, with the event loop's delays since the last call. Here all are
-   * unknown.
-   */
+  /** `NodeMetrics` returns the process stats, with the event loop delays since the last call. Here all are unknown. */
   process(): ProcessFigures {
     return NO_PROCESS;
   }
 
   /**
-   * `NodeMetrics` returns the page for Prometheus, with the text that `_figures` returns at that moment. Here it is
+   * `NodeMetrics` returns the body of `/metrics`, including the text that `_figures` returns at that moment. Here it is
    * empty.
    */
   async render(_figures: () => string): Promise<string> {
@@ -71,7 +64,7 @@ export class MetricsSink implements Timings {
   }
 }
 
-/** 99th percentiles in seconds. */
+/** p99 latencies in seconds. */
 export interface Lately {
   readonly write: number;
   readonly fsync: number;

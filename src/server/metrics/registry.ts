@@ -1,6 +1,6 @@
 /**
- * Everything that a member measures, in one row for each figure: how it is read, and its name and meaning in `/metrics`.
- * Names are etcd's where etcd has the figure, so that etcd's dashboards work.
+ * The table of metrics. Each row says how to read one metric, and gives its name and help text in `/metrics`. Metrics
+ * that etcd also has keep etcd's names, so that etcd's dashboards work.
  */
 import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
 import type { Figures, Sample, Trends } from "../../health/stats.ts";
@@ -20,7 +20,7 @@ import type { MemberStatus } from "../services/status.ts";
 import type { Watches } from "../watch/streams.ts";
 import type { Lately, ProcessFigures } from "./histograms.ts";
 
-/** The parts of a member, from which its figures are read. */
+/** The components of a member from which its metrics are read. */
 export interface Measured {
   readonly clock: Clock;
   readonly replica: Replica;
@@ -46,9 +46,9 @@ type Value = number | readonly Labelled[];
 
 export interface Figure<V extends Value = number> {
   read(member: Measured): V;
-  /** Undefined if only `client.vitals()` has the figure. */
+  /** Undefined if only `client.vitals()` reports the value. */
   readonly metric?: readonly [type: "gauge" | "counter", name: string, help: string];
-  /** What one unit of the figure is in `/metrics`. Default: 1. */
+  /** The factor that converts the value to its unit in `/metrics`. Default: 1. */
   readonly unit?: number;
 }
 
@@ -68,7 +68,7 @@ const counter = <V extends Value>(name: string, help: string, read: Read<V> | Co
   ...{ read: reader(read), metric: ["counter", name, help] },
 });
 
-/** Kept for an hour. */
+/** Sampled, and kept for an hour. */
 const SAMPLED: Table<keyof Sample> = {
   time: gauge(
     "quorate_clock_seconds",
@@ -129,7 +129,7 @@ const SAMPLED: Table<keyof Sample> = {
 /** 52 bits of a hash, so that the number stays exact. */
 const exact = (hash: string): number => Number.parseInt(hash.slice(0, 13), 16);
 
-/** Only the newest value is known. */
+/** Not sampled: only the current value is known. */
 const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
   term: own(({ replica }) => replica.status().term),
   lastIndex: own(({ replica }) => replica.status().lastIndex),
@@ -179,7 +179,7 @@ const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
   ),
 };
 
-/** gRPC's codes by their numbers, as Go names them. */
+/** gRPC status codes by number, with their names in Go. */
 const CODES = [
   ...["OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists"],
   ...["PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange", "Unimplemented"],
@@ -323,7 +323,7 @@ function byPeer(label: string, count: Exclude<keyof PeerTraffic, "id">): Read<re
 
 export const FIGURES: readonly Figure<Value>[] = [...Object.values(SAMPLED), ...Object.values(NEWEST), ...OTHERS];
 
-/** In Prometheus' text format. */
+/** Renders the metrics in the Prometheus text format. */
 export function figuresText(member: Measured): string {
   return FIGURES.map((figure) => text(figure, member)).join("") + member.listeners.handling.text();
 }

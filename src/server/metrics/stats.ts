@@ -1,6 +1,6 @@
 /**
- * The vitals of all members: their newest figures, and their samples of the last hour. The member that gets the request
- * asks all others.
+ * Collects the stats of all members: their current values, and their samples of the last hour. The member that receives
+ * the request queries all others.
  */
 import { messageOf, StoreError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
@@ -19,9 +19,9 @@ import { type Lately, MetricsSink, type ProcessFigures } from "./histograms.ts";
 import { figuresText, type Measured, newestOf, sampleOf } from "./registry.ts";
 
 const SAMPLE_MS = 10_000;
-/** The samples of an hour. */
+/** The number of samples in an hour. */
 const SAMPLES = 360;
-/** How long to wait for another member. */
+/** How long to wait for a peer's response. */
 const ANSWER_MS = 1_000;
 const RETRY_MS = 50;
 
@@ -34,7 +34,7 @@ export interface VitalsOptions
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }
 
-/** The member needs it before its vitals, because it measures the replica. */
+/** The member needs the sink before it creates `Vitals`, because the sink measures the replica. */
 export { MetricsSink };
 
 export class Vitals implements Part {
@@ -81,12 +81,12 @@ export class Vitals implements Part {
     return { ...this.#o, counts, consistency: this.consistency, process: this.#process, lately: this.#lately };
   }
 
-  /** What Prometheus reads. */
+  /** The body of `/metrics`. */
   page(): Promise<string> {
     return this.#o.metrics.render(() => figuresText(this.measured()));
   }
 
-  /** Answers for this member alone. */
+  /** Returns the stats of this member only. */
   own({ pastMs = 0 }: VitalsRequest): VitalsResult {
     const { replica } = this.#o;
     const { id, machine, soft } = replica;
@@ -95,7 +95,7 @@ export class Vitals implements Part {
     const others = machine.members().filter((member) => member.id !== id);
     const member = machine.members().find((each) => each.id === id) ?? unlisted(id);
     const { ownCommand, startCommands = {} } = this.#o;
-    // Other machines need not know the folders of this one.
+    // Do not reveal this machine's paths to other machines.
     const isLocal = hostsOf({ member }).every(isLoopback);
     const vitals: WiredVitals = {
       member,
@@ -116,7 +116,7 @@ export class Vitals implements Part {
     return { kind: "vitals", members: [vitals] };
   }
 
-  /** Answers for all members, in the order of their ids. */
+  /** Returns the stats of all members, ordered by id. */
   async all(request: VitalsRequest): Promise<VitalsResult> {
     const { replica } = this.#o;
     const asked = replica.machine
@@ -138,8 +138,7 @@ export class Vitals implements Part {
         const time = vitals.now[vitals.figures.indexOf("time")] ?? begunAt;
         return { ...vitals, clockAheadMs: Math.round(time - (begunAt + clock.wallNow()) / 2) };
       } catch (error) {
-        // When the leader changes, calls to all other members fail, so ask again. Any other error becomes the answer
-        // for that member.
+        // A leader change fails the calls to all peers, so retry. Any other error becomes that member's result.
         if (!StoreError.is(error, "LEADER_CHANGED") || clock.now() + RETRY_MS >= deadline) {
           const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
           return { member, error: messageOf(error), ...none };
@@ -150,7 +149,7 @@ export class Vitals implements Part {
   }
 }
 
-/** The newest samples. Its memory is fixed: 69 KB for 24 figures. */
+/** A ring buffer of the latest samples. Its size is fixed: 69 KB for 24 stats. */
 export class Ring {
   #values: Float64Array = new Float64Array(0);
   #added = 0;
@@ -166,7 +165,7 @@ export class Ring {
     return this.#added === 0 ? undefined : this.#at(Math.max(0, this.#added - SAMPLES));
   }
 
-  /** At most `count` samples, the oldest first. */
+  /** At most `count` samples, oldest first. */
   newest(count: number): number[][] {
     const from = this.#added - Math.min(count, SAMPLES, this.#added);
     return Array.from({ length: this.#added - from }, (_, i) => this.#at(from + i));
@@ -179,7 +178,7 @@ export class Ring {
   }
 }
 
-/** Some network disks say that they have 8 EiB, which is too much for a number on the wire. */
+/** Some network disks report 8 EiB, which is too large for a number on the wire. */
 const whole = (figures: Sample): number[] =>
   Object.values(figures).map((value) => Math.min(Math.round(value), Number.MAX_SAFE_INTEGER));
 

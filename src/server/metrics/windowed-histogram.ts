@@ -1,13 +1,13 @@
 import { Histogram } from "../../base/histogram.ts";
 
-/** A histogram that also knows the newest durations. */
+/** A histogram that can also report quantiles of recent durations. */
 export class RecentHistogram extends Histogram {
   /** The counts at the last call of `lately`. */
   #before: readonly number[] = [];
 
   /**
-   * A quantile of the durations since the last call, or 0 if there were none. With `part` 0.99, the result is the
-   * duration that 99 of 100 did not exceed. It is an estimate, as in Prometheus. Only for a histogram without a label.
+   * A quantile of the durations since the last call, or 0 if there were none. With `part` 0.99, the result is the p99.
+   * It is an estimate, as in Prometheus. Only for a histogram without a label.
    */
   lately(part: number): number {
     const { counts } = this;

@@ -1,4 +1,4 @@
-/** Requests about users, roles and permissions. Passwords are hashed here, so the log never has one. */
+/** The auth handlers: users, roles and permissions. Passwords are hashed here, so the log never contains one. */
 
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
@@ -105,7 +105,7 @@ async function changed({ replica, answers, log }: UsersOptions, command: UsersCo
   return response;
 }
 
-/** The text for an empty name is etcd's. */
+/** The error text for an empty name is etcd's. */
 function checkName(name: string, of: "user" | "role"): void {
   if (name === "") throw new StoreError("INVALID_REQUEST", { message: `etcdserver: ${of} name is empty` });
   if (encodeUtf8(name).length > NAME_BYTES_MAX) throw malformedRequest(`a name of more than ${NAME_BYTES_MAX} bytes`);
@@ -143,7 +143,7 @@ function givenHash(base64: string): string {
   try {
     hash = decodeUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)));
   } catch {
-    // The check below refuses it.
+    // The check below rejects it.
   }
   if (base64 !== "" && !BCRYPT.test(hash)) throw malformedRequest("the password's hash is not a bcrypt hash");
   return hash;

@@ -1,4 +1,7 @@
-/** Passes each request to the handler of its kind. Applies the rules for deadlines, signals, rights and learners. */
+/**
+ * The dispatcher: routes each request to the handler of its kind. Enforces deadlines, signals, permissions and the
+ * limits of learners.
+ */
 import type { Waiter } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import { checkKey } from "../../kv/validate.ts";
@@ -26,7 +29,7 @@ export class Dispatcher {
   readonly #answers: Answers;
   readonly #clock: Clock;
   readonly #requestTimeoutMs: number;
-  /** A map and not an object, because an untyped caller may send a request of the kind "constructor". */
+  /** A map rather than an object, because an untyped caller may send a request of the kind "constructor". */
   readonly #handlers: ReadonlyMap<string, Handler>;
 
   constructor(
@@ -64,7 +67,7 @@ export class Dispatcher {
       const deadline = now + Math.min(timeoutMs, this.#requestTimeoutMs);
       const admitted = this.#gate.admit(request, identity);
       if (typeof admitted !== "number") {
-        // `encoded` is missing here, because it is valid only in this turn of the event loop.
+        // `encoded` is left out, because it is valid only in this iteration of the event loop.
         const later = { timeoutMs, signal, operation, deadline, callerDeadline: now + timeoutMs };
         this.#gate.admitLate(request, identity, admitted, deadline).then(
           (user) => this.#run(handler, request, { ...later, user }, caller),
@@ -91,8 +94,8 @@ export class Dispatcher {
 
   #run(handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
     try {
-      // Each change of users or roles makes a new `permissions` object. If it has changed, `refusalSince` checks the
-      // rights again.
+      // Each change of users or roles creates a new `permissions` object. If it has changed, `refusalSince` checks the
+      // permissions again.
       const { permissions } = this.#replica.machine.users;
       this.#quota.admit(request);
       const answer = handler(request, call);

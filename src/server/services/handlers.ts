@@ -1,4 +1,4 @@
-/** Code for the handlers of all requests: they propose a command, or read in slices, and answer. */
+/** Shared code for all request handlers: they propose a command or read in slices, and then respond. */
 
 import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
@@ -16,7 +16,7 @@ import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import { missingMajority } from "./quorum-loss.ts";
 import { ReadScheduler, type Steps } from "./read-scheduler.ts";
 
-/** Errors that a missing majority can cause. */
+/** Errors that a lost quorum can cause. */
 const LEADERLESS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "TIMEOUT",
   "DEADLINE_EXCEEDED",
@@ -25,18 +25,18 @@ const LEADERLESS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 export interface Call extends CallOptions {
-  /** When a proposal or a linearizable read gives up: the caller's deadline, or the member's own if it is earlier. */
+  /** The deadline for a proposal or a linearizable read: the caller's, or the member's own if that is earlier. */
   readonly deadline: number;
-  /** The caller's own deadline. A long read may go on until then, because a new attempt would start from zero. */
+  /** The caller's own deadline. A long read may run until then, because a retry would start from scratch. */
   readonly callerDeadline: number;
   /**
-   * The number of the caller's user, who may send this request. If the answer shows keys that the request does not
-   * name, the handler checks the rights for these keys itself.
+   * The number of the caller's user, who is authorized for this request. If the response reveals keys that the request
+   * does not name, the handler checks the permissions for these keys itself.
    */
   readonly user: number;
 }
 
-/** What ends a long read early. */
+/** The fields that abort a long read. */
 export type ReadCall = Pick<Call, "callerDeadline" | "signal">;
 
 export type Handler<Q extends Request = Request> = (request: Q, call: Call) => Promise<Response> | Command;
@@ -44,15 +44,15 @@ type HandlersOf<K extends Request["kind"]> = { readonly [J in K]: Handler<Extrac
 type AsSentKind = (typeof AS_SENT)[number];
 
 /**
- * A handler for each kind of request. It returns the answer, or a command to propose, whose result is the answer. A
- * request that goes into the log as it is needs a handler only for its checks.
+ * A handler for each kind of request. It returns the response, or a command to propose, whose result is the response. A
+ * request that goes into the log unchanged needs a handler only for its validation.
  */
 export type Handlers = HandlersOf<Exclude<Request["kind"], AsSentKind>> & Partial<HandlersOf<AsSentKind>>;
 
 export class Answers {
   readonly #replica: Replica;
   readonly #reads: ReadScheduler;
-  /** Between two writes, all answers have the same header. */
+  /** Between two writes, all responses share one header. */
   #header: ResponseHeader | undefined;
 
   constructor(replica: Replica, clock: Clock, budget: MemoryBudget) {
@@ -62,7 +62,7 @@ export class Answers {
 
   /** The header's revision is `at`. Default: the result's revision, or else the current one. */
   answer<R extends Result>(result: R, at?: Revision, raftTerm: Term = this.#replica.machine.applied.term): Response<R> {
-    // A slow range has the revision at which its read began, so a caller that watches from there misses nothing.
+    // A slow range reports the revision at which its read started, so a caller that watches from there misses nothing.
     const stamp = at ?? ("revision" in result ? result.revision : this.#replica.machine.revision);
     let header = this.#header;
     if (header === undefined || header.revision !== stamp || header.raftTerm !== raftTerm) {
@@ -72,12 +72,12 @@ export class Answers {
     return { header, result };
   }
 
-  /** The header's revision is 0, because the answer says nothing about keys. */
+  /** The header's revision is 0, because the response says nothing about keys. */
   answerWithout<R extends Result>(result: R): Response<R> {
     return this.answer(result, revision(0));
   }
 
-  /** If there is no majority, adds the names of the missing members to the error. */
+  /** If the quorum is lost, adds the names of the missing members to the error. */
   explained(error: unknown): unknown {
     if (!StoreError.is(error) || !LEADERLESS.has(error.code) || "missingMembers" in error.details) return error;
     const replica = this.#replica;
@@ -95,7 +95,7 @@ export class Answers {
   }
 
   /**
-   * Proposes a command, and answers with its result when it is applied. `encoded` has the command's bytes, if they are
+   * Proposes a command, and responds with its result once it is applied. `encoded` has the command's bytes, if they are
    * known.
    */
   write(
@@ -107,12 +107,12 @@ export class Answers {
     const writing = new Promise<Response>((resolve, reject) =>
       this.submit(command, call, { resolve, reject }, encoded),
     );
-    // A caller that gives up does not take the command back.
+    // Cancelling does not withdraw the command.
     const cancelled = (): StoreError => new StoreError("CANCELLED", { outcome: "unknown", cause: signal?.reason });
     return signal === undefined ? writing : unlessAborted(writing, signal, cancelled);
   }
 
-  /** Like `write`, but without a promise and a signal. Throws if the command is refused at once. */
+  /** Like `write`, but without a promise and a signal. Throws if the command is rejected immediately. */
   submit(
     command: Command,
     call: Pick<Call, "deadline" | "operation" | "user">,
@@ -127,7 +127,9 @@ export class Answers {
     this.#replica.submit(command, deadline, new WriteWaiter(this, caller), { operation, encoded, user });
   }
 
-  /** Reads in slices, so that the event loop can go on. `prepare` returns the number of steps for the next slice. */
+  /**
+   * Reads in slices, so that the event loop is not blocked. `prepare` returns the number of steps for the next slice.
+   */
   inSlices<R>(steps: Steps<R>, call: ReadCall, prepare?: () => Promise<number>): Promise<R> {
     return this.#reads.run(steps, call, prepare);
   }

@@ -1,4 +1,4 @@
-/** Requests for keys, with etcd's checks in etcd's order (etcd-semantics 0.1). */
+/** The KV handlers, with etcd's checks in etcd's order (etcd-semantics 0.1). */
 import { StoreError } from "../../base/errors.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
@@ -80,7 +80,7 @@ export function kvHandlers({
       }
       return response;
     },
-    /** Registers a client, so that each of its writes with an operation id applies once. */
+    /** Registers a client session, so that each of its writes with an operation id is applied once (thesis 6.3). */
     register: async (_, { deadline, signal, user }) => {
       // An id has 53 bits, so that it is a safe integer.
       const id = Number(randomId(random) >> 11n);
@@ -89,7 +89,7 @@ export function kvHandlers({
   };
 }
 
-/** Checks whether the request is well-formed. etcd does this before it checks who sends the request. */
+/** Checks that the request is well-formed. etcd does this before it authenticates the caller. */
 export function checkForm(request: Request, maxTxnOps: number): void {
   if (request.kind === "range") checkRange(request);
   else if (request.kind === "put") checkPut(request);
@@ -99,8 +99,8 @@ export function checkForm(request: Request, maxTxnOps: number): void {
 }
 
 /**
- * Answers a serializable read of one key at once. Undefined for all other requests. With `own` the answer is a copy.
- * `admit` throws if the caller may not read the key.
+ * Serves a serializable read of one key synchronously. Undefined for all other requests. With `own` the response is a
+ * copy. `admit` throws if the caller may not read the key.
  */
 export function readNow(
   replica: Replica,
@@ -116,7 +116,7 @@ export function readNow(
   return result === undefined ? undefined : answers.answer(result);
 }
 
-/** Waits for the work until the deadline. The work itself goes on after that. */
+/** Waits for the work until the deadline. The work itself continues after that. */
 function awaited<T>(work: Promise<T>, deadline: number, clock: Clock): Promise<T> {
   return new Promise((resolve, reject) => {
     const timer = clock.after(Math.max(0, deadline - clock.now()), () =>

@@ -1,4 +1,4 @@
-/** Handles requests for leases. Grants and revokes go through the log. The leader's `LeaseKeeper` renews leases. */
+/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseKeeper` renews leases. */
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { LeaseId } from "../../base/ids.ts";
@@ -26,8 +26,8 @@ export function leaseHandlers({
     leaseRevoke: async ({ id, ifEmpty }, call) => answers.write({ kind: "leaseRevoke", id, ifEmpty }, call),
     leaseKeepAlive: async (request, { deadline, user }) => {
       if (replica.machine.users.isOn && replica.soft.role !== "leader") {
-        // The leader does not know the caller, so this member checks the rights. After this read, it knows all keys on
-        // the lease.
+        // The leader does not know the caller, so this member checks the permissions. After this read, it knows all
+        // keys attached to the lease.
         await replica.linearizable(deadline);
         const refusal = replica.machine.access.refusal(user, request);
         if (refusal !== undefined) throw refusal;
@@ -38,7 +38,7 @@ export function leaseHandlers({
     },
     leaseTimeToLive: async (request, call) => {
       const result = await leases.handle(request, call.deadline);
-      // The leader has sent the keys. Only this member knows the caller, so it checks the rights.
+      // The leader has sent the keys. Only this member knows the caller, so it checks the permissions.
       if (!replica.machine.access.mayReadKeys(call.user, result.keys)) throw new StoreError("PERMISSION_DENIED");
       const budget = { left: 0 };
       const sorting = sortInSlices([...result.keys], compareBytes, budget);
@@ -49,7 +49,7 @@ export function leaseHandlers({
       if (request.by === "end" && request.after !== undefined) {
         throw malformedRequest("`after` needs the order by id");
       }
-      // Only this member knows the caller, and only the leader knows how long the leases last.
+      // Only this member knows the caller, and only the leader knows the remaining TTLs.
       return answers.answer(await leases.handle({ ...request, user }, deadline));
     },
     leaseList: async ({ onlyReadable }, { user }) => {

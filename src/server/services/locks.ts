@@ -1,9 +1,9 @@
 /**
- * etcd's lock and election services (etcd-semantics 6.6): the member waits in the queue for its clients. It uses etcd's
- * keys, so these clients, quorate's own locks and Go programs wait in the same queue.
+ * etcd's lock and election services (etcd-semantics 6.6): the member waits in the queue on behalf of its clients. It
+ * uses etcd's keys, so these clients, quorate's own locks and Go applications wait in the same queue.
  *
- * Each caller has a key in the queue under its lease, and loses the key with the lease. A call that ends early deletes
- * its key, unless another call with the same lease waits too.
+ * Each caller has a key in the queue, attached to its lease. A call that is cancelled or fails deletes its key, unless
+ * another call with the same lease is waiting too.
  */
 import { EMPTY, toByteString } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -40,19 +40,19 @@ import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { Call, Handlers } from "./handlers.ts";
 
-/** In seconds. A call without a lease gets one with this TTL, and nobody renews it. */
+/** In seconds. A call without a lease gets one with this TTL, which is not renewed. */
 const LEASE_TTL = 60;
-/** The most calls and observers that wait at the same time, together with the clean-ups of ended calls. */
+/** The maximum number of concurrently waiting calls and observers, including the cleanups of finished calls. */
 const WAITING_MAX = 16_384;
 const RETRY_MS = 100;
 
 export interface QueuesOptions {
   readonly clock: Clock;
-  /** The time limit of one attempt to send a request. */
+  /** The timeout of one attempt of a request. */
   readonly requestTimeoutMs: number;
   /** Whether this member has proposed the command since it started. */
   readonly isOwn: (envelope: Envelope) => boolean;
-  /** Answers a request as if a client had sent it. */
+  /** Handles a request as if a client had sent it. */
   readonly call: (request: Request, options: CallOptions, user: Identity) => Promise<Response>;
   readonly watch: (outlet: WatchOutlet, options: WatchStreamOptions, user: Identity) => ServedWatch;
 }
@@ -69,16 +69,16 @@ export interface QueueAnswer {
 export class Queues implements Part {
   readonly #o: QueuesOptions;
   readonly #waiters = new Waiters();
-  /** Calls and observers that wait. */
+  /** The waiting calls and observers. */
   readonly #waiting = new Set<Wait>();
-  /** The clean-up of calls that have ended. */
+  /** The cleanups of finished calls. */
   readonly #lasting = new Set<Wait>();
   /**
-   * By queue key: the call whose request to create the key got no answer. If the request is applied later, `token` is
+   * By queue key: the call whose request to create the key got no response. If the request is applied later, `token` is
    * the key's create revision. With another create revision, the key belongs to another call with the same lease.
    */
   readonly #unanswered = new Map<string, { token: Revision | undefined }>();
-  /** Absent while `#unanswered` is empty, so that it costs the other writes nothing. */
+  /** Unset while `#unanswered` is empty, so that other writes pay nothing for it. */
   applied: Part["applied"];
   #isStopped = false;
 
@@ -128,13 +128,12 @@ export class Queues implements Part {
   }
 
   /**
-   * Sends the leaders of an election to an outlet. An outlet that does not keep up may miss some, but always gets the
-   * newest.
+   * Streams the leaders of an election to `outlet`. A slow consumer may miss some leaders, but always gets the latest.
    */
   observe(name: Uint8Array, outlet: WatchOutlet, user: Identity): Pick<ServedWatch, "resume" | "close"> {
     const isFull = this.#isFull;
     const wait = this.#begin(this.#waiting, {});
-    // Do not throw: the request may have waited on the stream, and nobody would catch the error.
+    // Do not throw: the request may have been queued on the stream, where no caller would catch the error.
     if (isFull) wait.end(new StoreError("TOO_MANY_REQUESTS"));
     let resumed = (): void => {};
     const tell = async (): Promise<void> => {
@@ -156,7 +155,7 @@ export class Queues implements Part {
           outlet.send(leaderUpdate(header, kv));
           sent = kv;
         }
-        // Read the leader again after any change of its key. If nobody leads, wait for any change in the queue.
+        // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
         const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
         await this.#change([{ ...watched, from: header.revision + 1 }], wait, user);
       }
@@ -165,10 +164,10 @@ export class Queues implements Part {
     return { resume: () => resumed(), close: () => wait.end(new StoreError("CANCELLED")) };
   }
 
-  /** Looks for the late request of a call in `#unanswered`. */
+  /** Detects that the request of a call in `#unanswered` was applied late. */
   #noteLate({ envelope, outcome }: Applied): void {
     if (envelope?.command.kind !== "txn") return;
-    // The lock service does not number its writes, but clients do.
+    // The lock service's writes have no sequence numbers, unlike those of clients.
     if (envelope.clientId !== 0 || !this.#o.isOwn(envelope)) return;
     const [put] = envelope.command.success;
     if (put?.kind !== "put" || !outcome.ok || outcome.result.kind !== "txn" || !outcome.result.succeeded) return;
@@ -176,12 +175,12 @@ export class Queues implements Part {
     if (call !== undefined) call.token = outcome.result.revision;
   }
 
-  /** Ends all waiting calls. They can still delete their keys. */
+  /** Cancels all waiting calls. They can still delete their keys. */
   end(error: StoreError): void {
     for (const wait of [...this.#waiting]) wait.end(error);
   }
 
-  /** Call this when nothing can be written any more. */
+  /** Call this when no more writes are possible. */
   stop(): void {
     this.#isStopped = true;
     for (const wait of [...this.#waiting, ...this.#lasting]) wait.end(stopped());
@@ -199,7 +198,7 @@ export class Queues implements Part {
     if (this.#isFull) throw new StoreError("TOO_MANY_REQUESTS");
     using wait = this.#begin(this.#waiting, options);
     const queueKey = queueKeyOf(name, kind, brought === NO_LEASE ? await this.#grant(user) : brought);
-    // Limit the time until the call's key is in the queue: if this member cannot serve, another member may.
+    // Limit the time until the call's key is in the queue: if this member cannot serve the call, another member may.
     const patience = this.#o.clock.after(this.#patienceMs, () => wait.end(new StoreError("TIMEOUT")));
     const created: { token: Revision | undefined } = { token: undefined };
     try {
@@ -233,7 +232,7 @@ export class Queues implements Part {
   }
 
   async #grant(user: Identity): Promise<LeaseId> {
-    // Never repeat this: if the answer is lost, a lease may exist whose id nobody knows.
+    // Never retry this: if the response is lost, a lease with an unknown id may exist.
     const { result } = await this.#call({ kind: "leaseGrant", ttl: LEASE_TTL } as const, this.#attempt(user));
     return result.id;
   }
@@ -249,8 +248,8 @@ export class Queues implements Part {
   }
 
   /**
-   * Resolves with the first of these keys that changes. Undefined if the watch was cancelled, for example because the
-   * history is compacted.
+   * Resolves with the first of these keys that changes, or with undefined if the watch was cancelled, for example by a
+   * compaction.
    */
   #change(
     sought: readonly (Sought & { readonly rangeEnd?: Uint8Array | undefined })[],
@@ -294,7 +293,7 @@ export class Queues implements Part {
 
   #begin(among: Set<Wait>, options: WaitOptions): Wait {
     const { clock } = this.#o;
-    // Each call that enters a queue is in `#lasting`, so no call needs these any more.
+    // Each call that is entering a queue is in `#lasting`, so no call needs these entries any more.
     if (this.#lasting.size === 0) {
       this.#unanswered.clear();
       this.applied = undefined;
@@ -325,7 +324,7 @@ export class Queues implements Part {
   }
 }
 
-/** A wait that leaves its set when it is over. */
+/** A call context that removes itself from its set when it is disposed. */
 class Listed extends Wait {
   readonly #among: Set<Wait>;
 
@@ -355,7 +354,7 @@ function leaderUpdate(header: ResponseHeader, kv: KeyValue): Parameters<WatchOut
   return { ...none, header, events: [{ type: "put", kv }] };
 }
 
-/** Whether the same step may succeed later. */
+/** Whether a retry of the same step may succeed. */
 function isTemporary(error: unknown): boolean {
   if (!StoreError.is(error)) return false;
   switch (error.code) {

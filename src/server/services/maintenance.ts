@@ -1,4 +1,4 @@
-/** The requests of operators: status, alarms, a hash of the keys, a copy of the state. */
+/** The maintenance handlers: status, stats, alarms, `hashKv` and snapshots. */
 
 import { malformedRequest } from "../../base/errors.ts";
 import { EVERY_MEMBER } from "../../base/ids.ts";
@@ -35,7 +35,7 @@ export function maintenanceHandlers({
     },
     snapshot: async (request, { signal }) => answers.answer(await snapshots.handle(request, signal)),
     status: async () => {
-      // Answer in a later turn. Otherwise a program that embeds the member and asks in a loop would block the event
+      // Respond in a later iteration. Otherwise an embedding application that polls in a loop would block the event
       // loop.
       await new Promise<void>((resolve) => clock.defer(resolve));
       return answers.answer(memberStatus.statusResult());
@@ -60,7 +60,7 @@ async function alarm(
     return answers.answer({ kind: "alarm", alarms: list.filter((one) => alarm === undefined || one.alarm === alarm) });
   }
   if (alarm === undefined) return answers.answer({ kind: "alarm", alarms: [] });
-  // No member acts on this alarm, so nobody may raise it.
+  // No member acts on this alarm, so it must not be raised.
   if (action === "activate" && alarm === "corrupt") throw malformedRequest("a corrupt alarm cannot be raised");
   return answers.write({ kind: "alarm", action, member, alarm }, { deadline, signal, user });
 }

@@ -1,4 +1,4 @@
-/** Changes of members and leadership, with etcd's checks in etcd's order (etcd-semantics 7.1 and 7.2). */
+/** Membership changes and leadership transfer, with etcd's checks in etcd's order (etcd-semantics 7.1 and 7.2). */
 import { badConfig, StoreError } from "../../base/errors.ts";
 import { type MemberId, memberId } from "../../base/ids.ts";
 import { type Clock, sleep } from "../../platform/clock.ts";
@@ -46,7 +46,7 @@ export class MemberService {
       memberAdd: async (request, call) => answers.answerWithout(await this.#add(request, call)),
       memberRemove: async ({ id }, call) => answers.answerWithout(await this.#remove(id, call)),
       memberUpdate: async ({ id, peerUrls }, { deadline, user }) => {
-        // etcd looks for the member before it looks at the addresses.
+        // etcd looks up the member before it validates the URLs.
         await replica.linearizable(deadline);
         withId(replica.machine.members(), id);
         const command = { kind: "memberUpdate", id, peerUrls } as const;
@@ -61,17 +61,17 @@ export class MemberService {
     };
   }
 
-  /** Serves a request that another member has passed on. */
+  /** Handles a request that another member has forwarded. */
   async servePromote(request: MemberPromoteRequest, deadline: number): Promise<MembersResult> {
     if (this.#o.replica.soft.role !== "leader") throw new StoreError("NOT_LEADER");
-    // That member has checked the rights of the caller.
+    // That member has checked the caller's permissions.
     return this.#promote(request, { deadline, user: THE_MEMBER });
   }
 
   async #add({ peerUrls, isLearner = false }: MemberAddRequest, { deadline, user }: By): Promise<MembersResult> {
     const { replica, random } = this.#o;
     checkPeerUrls(peerUrls);
-    // The new member could never reach this one. It would still count for the majority, so nobody could write.
+    // The new member could never reach this one. It would still count towards the quorum, so all writes would fail.
     if (replica.peerUrl === undefined) {
       throw badConfig(
         "this member has no address for other members: start it again with --listen-peer-url (listenPeerUrl), then add the new one",
@@ -107,7 +107,7 @@ export class MemberService {
     return replica.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, user);
   }
 
-  /** Only the leader knows how much of the log a learner has, so other members pass the request on. */
+  /** Only the leader knows how far a learner has caught up, so other members forward the request (thesis 4.2.1). */
   async #promote(request: MemberPromoteRequest, { deadline, user }: By): Promise<MembersResult> {
     const { replica } = this.#o;
     const { id } = request;
@@ -157,9 +157,8 @@ export class MemberService {
   }
 
   /**
-   * Throws `UNHEALTHY` unless enough of these members are connected. If they have been connected for too short a time,
-   * waits as long as the deadline allows: an operator may replace a lost member right after a restart of the whole
-   * cluster.
+   * Throws `UNHEALTHY` unless enough of these members are connected. If their connections are too recent, waits as long
+   * as the deadline allows: an operator may replace a lost member right after a restart of the whole cluster.
    */
   async #healthy(members: readonly Member[], needed: number, deadline: number): Promise<void> {
     const { clock, replica } = this.#o;

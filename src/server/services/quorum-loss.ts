@@ -3,11 +3,11 @@ import type { Member } from "../../protocol/key-value.ts";
 export interface MissingMajority {
   /** Such as "1 of 3 members answers (n2). Nobody can write until n1 or n3 runs". */
   readonly text: string;
-  /** The members that do not answer. */
+  /** The members that do not respond. */
   readonly names: readonly string[];
 }
 
-/** Undefined if the members that are up are a majority. */
+/** Describes a lost quorum. Undefined if the members that are up form a quorum. */
 export function missingMajority(
   members: readonly Member[],
   isUp: (member: Member) => boolean,
@@ -31,7 +31,7 @@ function listed(names: readonly string[], word: string): string {
   return names.length < 2 ? names.join() : `${names.slice(0, -1).join(", ")} ${word} ${names.at(-1)}`;
 }
 
-/** A member that was added and never ran has no name. */
+/** A member that was added but never started has no name. */
 function nameOf({ name, peerUrls }: Member): string {
   return name || (peerUrls[0] ?? "a member without a name");
 }

@@ -1,11 +1,14 @@
-/** Runs long reads in slices. Limits their time in each turn of the event loop, and their memory, for all together. */
+/**
+ * The scheduler for long reads: runs them in slices. Limits their total time per event loop iteration, and their total
+ * memory.
+ */
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
 
-/** How many keys a read visits before other requests get a turn: about a millisecond's work. */
+/** How many keys a read visits before it yields to other requests: about a millisecond's work. */
 export const READ_STEPS_PER_TURN = 1_000;
-/** The steps of all reads together in one turn. */
+/** The steps of all reads together in one event loop iteration. */
 const ALL_STEPS_PER_TURN = 8_000;
 
 export interface Steps<R> {
@@ -29,7 +32,9 @@ export class ReadScheduler {
   readonly #holding = new Set<object>();
   /** Reads that wait for their next slice. Each one wakes the next after its slice. */
   readonly #waiting = new Set<() => void>();
-  /** Steps since the last pause. Counting across turns needs no timer, and costs only an occasional short pause. */
+  /**
+   * Steps since the last pause. Counting across iterations needs no timer, and costs only an occasional short pause.
+   */
   #steps = 0;
   #isPaused = false;
 
@@ -72,7 +77,9 @@ export class ReadScheduler {
     if (this.#clock.now() >= callerDeadline) throw new StoreError("TIMEOUT");
   }
 
-  /** The oldest read always goes on. Otherwise many large reads could reject each other, and none would end. */
+  /**
+   * The oldest read always continues. Otherwise many large reads could get each other rejected, and none would finish.
+   */
   #admit(read: object): void {
     this.#holding.add(read);
     if (this.#budget.hasRoomForReads || this.#holding.values().next().value === read) return;

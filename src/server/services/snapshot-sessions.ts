@@ -1,6 +1,7 @@
 /**
- * Gives clients a copy of this member's state, one part for each request. While a session is open, LevelDB keeps data
- * that it would otherwise drop. So a session ends if its client is too slow, and after an hour in any case.
+ * Snapshots for backups: streams a copy of this member's state to clients, one part per request. While a session is
+ * open, LevelDB retains data that it would otherwise drop. So a session expires if its client is too slow, and after an
+ * hour in any case.
  */
 import { onceAborted } from "../../base/abort.ts";
 import { EMPTY, viewOf } from "../../base/bytes.ts";
@@ -18,16 +19,16 @@ import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 
 const SESSIONS_MAX = 4;
-/** A session without a request for this long ends. */
+/** A session expires after this long without a request. */
 const IDLE_MS = 30_000;
-/** The longest duration of a session. */
+/** The maximum lifetime of a session. */
 const LIFE_MS = 3_600_000;
 
 export interface SnapshotSessionsHost {
   readonly clock: Clock;
   readonly random: Random;
   readonly replica: Pick<Replica, "id" | "peerClusterId" | "snapshot" | "soft" | "stateBytes">;
-  /** The longest duration of a session. Default: an hour. */
+  /** The maximum lifetime of a session. Default: an hour. */
   readonly lifeMs?: number | undefined;
 }
 
@@ -49,8 +50,8 @@ export class SnapshotSessions implements Part {
   readonly #host: SnapshotSessionsHost;
   readonly #sessions = new Map<number, SnapshotSession>();
   /**
-   * When a client last got a whole snapshot, in milliseconds since 1970. 0 if none did since the member started. A
-   * snapshot does not count if this member has no leader, because newer writes of the others may be missing.
+   * When a client last received a complete snapshot, as Unix time in milliseconds. 0 if none has since the member
+   * started. A snapshot does not count if this member has no leader, because it may lack newer writes.
    */
   lastBackupAt = 0;
   #opening = 0;
@@ -66,8 +67,8 @@ export class SnapshotSessions implements Part {
   }
 
   /**
-   * Gives the next part. If the signal aborts, the session ends. Throws `TOO_MANY_REQUESTS` if four sessions are open,
-   * and `INVALID_REQUEST` if the session is over or the part is out of order.
+   * Returns the next part. If the signal aborts, the session is closed. Throws `TOO_MANY_REQUESTS` if four sessions are
+   * open, and `INVALID_REQUEST` if the session is closed or the part is out of order.
    */
   async handle(request: SnapshotRequest, signal: AbortSignal | undefined): Promise<SnapshotPartResult> {
     if (request.session === undefined) return this.#part(await this.#open(), signal);
@@ -104,7 +105,7 @@ export class SnapshotSessions implements Part {
       const stored = await state.read(META_KEY);
       const meta = stored === undefined ? { revision: 1, compactRevision: -1 } : decodeMeta(stored);
       const aboutBytes = Math.max(1, await replica.stateBytes());
-      // The member may have ended meanwhile.
+      // The member may have stopped in the meantime.
       if (this.#stopped) throw new StoreError("STOPPED");
       const head = {
         peerClusterId: replica.peerClusterId,
@@ -189,7 +190,7 @@ export class SnapshotSessions implements Part {
     this.#sessions.delete(session.id);
     session.life.cancel();
     session.idle.cancel();
-    // First end the iterator, which finishes its current read, then close the state.
+    // First close the iterator, which finishes its current read, then close the state.
     void Promise.resolve(session.pieces.return?.())
       .catch(() => {})
       .then(() => session.state.close())

@@ -1,4 +1,4 @@
-/** A member's report about itself: its status, and the size of its databases. */
+/** The status of a member, and the size of its databases. */
 import { alarmText, type MemberId } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -37,10 +37,10 @@ const MEASURE_MS = 5_000;
 export class MemberStatus implements Part {
   readonly #o: MemberStatusOptions;
   #leader: MemberId | undefined;
-  /** How often another member became the leader. */
+  /** The number of leader changes seen. */
   leaderChanges = 0;
   snapshotsInstalled = 0;
-  /** The log on the disk. */
+  /** The size of the WAL on disk. */
   walBytes = 1;
   #stateBytes = 1;
   #timer: Timer | undefined;
@@ -59,7 +59,7 @@ export class MemberStatus implements Part {
     this.#timer?.cancel();
   }
 
-  /** Counts only changes to another member: after an election without a winner, the old leader may lead again. */
+  /** Counts only changes to another member: after an election without a winner, the old leader may be re-elected. */
   led({ leader }: SoftState): void {
     if (leader === undefined || leader === this.#leader) return;
     this.#leader = leader;
@@ -111,7 +111,7 @@ export class MemberStatus implements Part {
     };
   }
 
-  /** Never 0. At least the current size of all records, because the size on disk is measured only now and then. */
+  /** Never 0. At least the current size of all records, because the size on disk is measured only periodically. */
   get diskBytes(): number {
     return Math.max(1, this.#stateBytes, this.#o.replica.usedBytes);
   }
@@ -122,7 +122,7 @@ export class MemberStatus implements Part {
       this.#stateBytes = state;
       this.walBytes = Math.max(1, wal);
     } catch {
-      // The sizes are only for metrics. The next round tries again.
+      // The sizes are only for metrics. The next round retries.
     }
   }
 }

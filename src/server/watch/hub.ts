@@ -1,17 +1,21 @@
 /**
- * Finds the events for all watchers of this member. For each watcher, the hub keeps only `next`, the first revision
- * that this watcher has not seen. So slow readers cost no memory. An example, in which the newest revision is 900:
+ * The watch hub: delivers events to all watchers of this member. For each watcher, the hub keeps only a cursor, `next`:
+ * the first revision that the watcher has not seen. So slow readers cost no memory. An example, in which the newest
+ * revision is 900:
  *
  *     revisions  1 .................. 400 | 401 ................................. 900
  *                only in the database     | also in the history in memory
- *     watchers          B: next 250       |              A: next 880              C sleeps: it has seen everything
+ *     watchers          B: next 250       |              A: next 880              C is synced
  *     lane              behind            |              live
  *
  * - Revision 901 changes a key of C. The hub wakes C, and C gets the event in the live lane.
- * - B reads from the database, in a lane of its own. So C does not wait for B, although B came first.
- * - Every second revision changes a key of B. So its first batch, with 128 events, ends at revision 504. The next
- *   events are in the history, and B goes on in the live lane.
- * - The connection of A takes no more events now. Once it does, A reads on from revision 880.
+ * - B reads from the database, in a separate lane. So C does not wait for B, although B came first.
+ * - Every second revision changes a key of B. So its first batch, with 128 events, ends at revision 504. The
+ *   next events are in the history, and B continues in the live lane.
+ * - The connection of A applies backpressure. Once it is writable again, A continues from revision 880.
+ *
+ * etcd has two groups of watchers, `synced` and `unsynced`. Here too, a synced watcher has seen everything. The
+ * unsynced ones are split into two lanes by where they read: `live` from memory, and `behind` from the database.
  */
 import { toByteString } from "../../base/bytes.ts";
 import { FAILURES } from "../../base/errors.ts";
@@ -27,13 +31,13 @@ export type { WatchCreate };
 
 /** etcd's WatchResponse without its header. The owner of the sink adds the header, with `revision`. */
 export interface WatchMessage extends WatchUpdate {
-  /** 0 if a compaction ended the watcher. */
+  /** 0 if the watcher was canceled because of a compaction. */
   readonly revision: number;
 }
 
 /**
  * Receives the messages of a stream, and must accept them all. When it is not `writable`, the hub still sends up to one
- * batch from each lane. Call `resume` when it is writable again, and pass on no requests until then.
+ * batch from each lane. Call `resume` when it is writable again, and forward no requests until then.
  */
 export interface WatchSink {
   readonly writable: boolean;
@@ -44,15 +48,15 @@ export interface WatchHubOptions {
   readonly source: WatchSource;
   readonly clock: Clock;
   readonly random: Random;
-  /** The state is damaged, or an invariant is broken. The hub has stopped, and the member must stop too. */
+  /** The state is corrupt, or an invariant is violated. The hub has stopped, and the member must stop too. */
   readonly onFailure: (error: unknown) => void;
   /** etcd's `watch-progress-notify-interval`: at least 100. Default 10 minutes. */
   readonly progressIntervalMs?: number | undefined;
-  /** Messages of at least this size are split if the watcher asked for fragments. Default 2 MiB. */
+  /** Messages of at least this size are split if the watcher requested fragments. Default 2 MiB. */
   readonly fragmentBytes?: number | undefined;
 }
 
-/** etcd's texts for a refused creation. */
+/** etcd's cancel reasons for a rejected create request. */
 const REASON = {
   compacted: FAILURES.COMPACTED.message,
   emptyRange: "mvcc: watcher range is empty",
@@ -64,13 +68,13 @@ const PROGRESS_INTERVAL_MS = 10 * 60_000;
 const FRAGMENT_BYTES = 2 << 20;
 
 /**
- * The most steps in one turn of the event loop. `BEHIND_STEPS` is lower, because each of its steps may read from the
+ * The maximum steps per event loop iteration. `BEHIND_STEPS` is lower, because each of its steps may read from the
  * disk.
  */
 const MATCH_STEPS = 2_048;
 const LIVE_STEPS = 2_048;
 const BEHIND_STEPS = 256;
-/** How many watchers may get a progress message in one turn. */
+/** How many watchers may get a progress notification per event loop iteration. */
 const TELL_STEPS = 256;
 
 const NO_EVENTS: readonly WireEvent[] = [];
@@ -88,15 +92,15 @@ class Cursor {
    * changes.
    */
   resumed: boolean;
-  /** The first revision that was not delivered whole. It may be old if no later one changed the watcher's keys. */
+  /** The first revision that is not fully delivered. It may be old if no later revision changed the watcher's keys. */
   next: number;
   /** The first change of that revision that was not delivered. */
   sub = 0;
-  /** While a revision is delivered in parts: the revision in the header of each part. */
+  /** While a revision is delivered in fragments: the revision in the header of each fragment. */
   stamp: number | undefined;
   /** Everything is delivered. The next change wakes the watcher. */
   synced = false;
-  /** A compaction ended the watcher. Its id stays taken until the client cancels it. */
+  /** The watcher was canceled because of a compaction. Its id stays taken until the client cancels it. */
   compacted = false;
   hadEvents = false;
   /** The client knows that it has seen everything up to this revision. */
@@ -128,12 +132,12 @@ class Cursor {
   }
 }
 
-/** The last batch for a watcher that keeps up. Thousands of watchers of one key get this batch, which is read once. */
+/** The last batch of the live lane, cached. Thousands of watchers of one key share this batch, which is read once. */
 interface Shared {
   readonly selection: WatchSelection;
   readonly fragment: boolean;
   readonly from: Pick<Batch, "next" | "sub">;
-  /** The store's revision when the reading began. */
+  /** The store's revision when the read started. */
   readonly revision: number;
   readonly batch: Batch;
 }
@@ -146,7 +150,7 @@ interface Lane {
     | {
         readonly cursor: Cursor;
         readonly revision: number;
-        /** Ends with `undefined` if a compaction has dropped changes of the watcher's keys. */
+        /** Returns `undefined` if a compaction has removed changes of the watcher's keys. */
         readonly slices: Slices<Batch | undefined>;
         readonly unpin: () => void;
       }
@@ -172,12 +176,12 @@ export class WatchHub {
   /** All watchers of changes up to this revision were woken. */
   #seen: number;
   /**
-   * Watchers whose client knows only revisions below this one get a progress message. Otherwise the next compaction may
-   * drop the revisions from which they would resume.
+   * Watchers whose client knows only revisions below this one get a progress notification. Otherwise the next
+   * compaction may remove the revisions from which they would resume.
    */
   #tellBelow = 0;
   #compacted = -1;
-  /** Like `#tellBelow`, but set by `notifyBelow`. It also holds for streams with `unrequestedProgress`. */
+  /** Like `#tellBelow`, but set by `notifyBelow`. It also applies to streams with `unrequestedProgress`. */
   #notifyBelow = 0;
   /** Watchers that were not checked since the last compaction or `notifyBelow`. */
   #toTell: Iterator<Cursor> | undefined;
@@ -204,7 +208,7 @@ export class WatchHub {
     return this.#index.size;
   }
 
-  /** Counts watchers that lag, and those whose connection does not take more events yet. */
+  /** Counts watchers that lag, and those that wait because of backpressure. */
   get slowWatchers(): number {
     let count = 0;
     for (const stream of this.#streams) {
@@ -213,7 +217,10 @@ export class WatchHub {
     return count;
   }
 
-  /** With `unrequestedProgress`, watchers without `progressNotify` get the progress messages that they need to resume. */
+  /**
+   * With `unrequestedProgress`, watchers without `progressNotify` get the progress notifications that they need to
+   * resume.
+   */
   open(sink: WatchSink, unrequestedProgress: boolean = false): ServerWatchStream {
     const stream: ServerWatchStream = new ServerWatchStream(sink, unrequestedProgress, {
       create: (request, id, mayRead) => this.#create(stream, request, id, mayRead),
@@ -243,7 +250,7 @@ export class WatchHub {
     this.#schedule();
   }
 
-  /** A snapshot replaced the state. Each watcher keeps its next revision, or ends as compacted (B51). */
+  /** A snapshot replaced the state. Each watcher keeps its next revision, or is canceled as compacted (B51). */
   replace(source: WatchSource): void {
     this.#endReads();
     for (const stream of this.#streams) {
@@ -261,7 +268,7 @@ export class WatchHub {
     }
   }
 
-  /** Sends a progress message to each synced watcher whose client knows only revisions below `revision`. */
+  /** Sends a progress notification to each synced watcher whose client knows only revisions below `revision`. */
   notifyBelow(revision: number): void {
     if (revision <= this.#notifyBelow) return;
     this.#notifyBelow = revision;
@@ -269,13 +276,13 @@ export class WatchHub {
     this.#schedule();
   }
 
-  /** Like `notifyBelow` with the newest revision, but finishes in this turn, because the streams end next. */
+  /** Like `notifyBelow` with the newest revision, but synchronous, because the streams are closed next. */
   notifyBeforeStop(): void {
     this.#notifyBelow = this.#seen;
     for (const cursor of this.#cursors()) if (cursor.synced) this.#tell(cursor);
   }
 
-  /** Does not tell the clients. */
+  /** Does not notify the clients. */
   stop(): void {
     this.#stopped = true;
     for (const stream of this.#streams) stream.close();
@@ -334,8 +341,8 @@ export class WatchHub {
   }
 
   /**
-   * After a compaction, idle watchers with `progressNotify` get a progress message. Otherwise a client that reconnects
-   * would resume at a compacted revision and lose its watch.
+   * After a compaction, idle watchers with `progressNotify` get a progress notification. Otherwise a client that
+   * reconnects would resume at a compacted revision and lose its watch.
    */
   #tellLate(): void {
     const { compactRevision, revision } = this.#source.store;
@@ -356,7 +363,7 @@ export class WatchHub {
     }
   }
 
-  /** Sends a progress message if it is due. The watcher has seen everything up to `#seen`. */
+  /** Sends a progress notification if one is due. The watcher has seen everything up to `#seen`. */
   #tell(cursor: Cursor): void {
     const { stream } = cursor;
     if (this.#seen <= cursor.sentRevision || !this.#needsProgress(cursor)) return;
@@ -365,7 +372,7 @@ export class WatchHub {
       stream.send(cursor.id, this.#seen, {});
       return;
     }
-    // The watcher gets the message when its connection takes events again.
+    // The watcher gets the notification when its connection is writable again.
     cursor.synced = false;
     cursor.next = Math.max(cursor.next, this.#seen + 1);
     stream.wait(cursor);
@@ -452,7 +459,7 @@ export class WatchHub {
 
   #work(lane: Lane, steps: number): void {
     lane.budget.left = steps;
-    // One iterator for the whole turn: a new one would first skip all entries that were deleted before.
+    // One iterator for the whole loop: a new one would first skip all entries that were deleted before.
     const queued = lane.queue.values();
     while (lane.budget.left > 0 && !this.#stopped) {
       if (lane.reading === undefined) {
@@ -488,7 +495,7 @@ export class WatchHub {
       cursor.synced = true;
       this.#tell(cursor);
     } else if (this.#isLive(cursor) !== (lane === this.#live)) {
-      // While the watcher waited, the history dropped its next revision.
+      // While the watcher waited, the history evicted its next revision.
       this.#enqueue(cursor);
     } else if (lane === this.#live && this.#isShared(cursor)) {
       const { batch } = this.#shared!;
@@ -507,7 +514,9 @@ export class WatchHub {
     }
   }
 
-  /** Returns an empty batch up to the compact revision `at` if the watcher's keys did not change until there. */
+  /**
+   * Returns an empty batch up to the compact revision `at` if the watcher's keys did not change up to that revision.
+   */
   *#passOver({ selection, next }: Cursor, at: number, budget: Budget): Slices<Batch | undefined> {
     const isQuiet = yield* this.#source.store.isQuiet(selection.span, next, at, budget);
     return isQuiet ? { events: [], bytes: 0, next: at + 1, sub: 0, isLive: false } : undefined;
@@ -520,7 +529,7 @@ export class WatchHub {
     cursor.stream.send(cursor.id, 0, { canceled: true, compactRevision });
   }
 
-  /** This watcher needs exactly the batch that was read last. */
+  /** Whether this watcher needs exactly the cached batch. */
   #isShared({ selection, fragment, next, sub }: Cursor): boolean {
     const shared = this.#shared;
     return (
@@ -535,14 +544,14 @@ export class WatchHub {
 
   #deliver(cursor: Cursor, { events, bytes, next, sub, isLive }: Batch): void {
     const last = events[events.length - 1];
-    // All parts of a revision have the same revision in their headers.
+    // All fragments of a revision have the same revision in their headers.
     const lastRevision = sub > 0 ? next : last?.kv.modRevision;
     const stamp = cursor.stamp ?? (isLive && lastRevision !== undefined ? lastRevision : this.#source.store.revision);
     const hasBegun = cursor.stamp !== undefined;
     cursor.next = next;
     cursor.sub = sub;
     cursor.stamp = sub > 0 ? stamp : undefined;
-    // If parts of a revision were sent, the last part must follow, even if a compaction has dropped its events.
+    // If fragments of a revision were sent, the last one must follow, even if a compaction has removed its events.
     if (last !== undefined || hasBegun) {
       cursor.hadEvents = true;
       if (sub === 0 && last !== undefined) cursor.sentRevision = last.kv.modRevision;
@@ -550,7 +559,7 @@ export class WatchHub {
       else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendParts(cursor, stamp, events);
       else cursor.stream.send(cursor.id, stamp, { events });
     }
-    // The sink may have ended the watcher.
+    // The sink may have canceled the watcher.
     if (!cursor.stream.has(cursor)) return;
     if (next <= this.#source.store.revision) {
       this.#enqueue(cursor);
@@ -575,7 +584,7 @@ export class WatchHub {
     cursor.stream.send(cursor.id, revision, { events: events.slice(from) });
   }
 
-  /** Watchers that sleep have seen everything up to this revision. Undefined while changes are still being matched. */
+  /** Synced watchers have seen everything up to this revision. Undefined while changes are still being matched. */
   #progressRevision(): number | undefined {
     return this.#seen === this.#source.store.revision ? this.#seen : undefined;
   }
@@ -618,7 +627,10 @@ export class ServerWatchStream {
    * drops messages that come in between.
    */
   #fragmenting: number | undefined;
-  /** Messages that could not wait in a cursor meanwhile: responses to requests, and batches that were being read. */
+  /**
+   * Messages held back in the meantime, because they cannot wait in a cursor: responses to requests, and batches that
+   * were being read.
+   */
   #deferred: WatchMessage[] = [];
   #nextId = 0;
   #timer: Timer | undefined;
@@ -630,7 +642,7 @@ export class ServerWatchStream {
     this.#host = host;
   }
 
-  /** Answers with `created` before any event. A refused watch also gets `canceled` (etcd-semantics 4.2). */
+  /** Responds with `created` before any event. A rejected watch also gets `canceled` (etcd-semantics 4.2). */
   create(request: WatchCreate, mayRead?: WatchSelection["mayRead"]): void {
     if (this.#closed) return;
     const { key, rangeEnd, startRevision = 0, watchId = 0 } = request;
@@ -649,7 +661,7 @@ export class ServerWatchStream {
       id = this.#nextId++;
     }
     this.send(id, this.#host.revision(), { created: true });
-    // The sink may have ended the stream.
+    // The sink may have closed the stream.
     const cursor = this.#closed ? undefined : this.#host.create(request, id, mayRead);
     if (cursor === undefined) return;
     this.#cursors.set(id, cursor);
@@ -660,7 +672,7 @@ export class ServerWatchStream {
     this.send(-1, this.#host.revision(), { created: true, canceled: true, cancelReason });
   }
 
-  /** Ends each watcher for which `reasonToEnd` returns a reason. Those that get only readable keys stay. */
+  /** Cancels each watcher for which `reasonToEnd` returns a reason. Watchers that get only readable keys stay. */
   keepOnly(reasonToEnd: (span: Span) => string | undefined): void {
     for (const { id, selection } of [...this.#cursors.values()]) {
       const reason = selection.mayRead === undefined ? reasonToEnd(selection.span) : undefined;
@@ -668,7 +680,7 @@ export class ServerWatchStream {
     }
   }
 
-  /** An unknown id gets no answer, as in etcd. */
+  /** An unknown id gets no response, as in etcd. */
   cancel(id: number, cancelReason: string = ""): void {
     const cursor = this.#cursors.get(id);
     if (cursor === undefined) return;
@@ -679,8 +691,8 @@ export class ServerWatchStream {
   }
 
   /**
-   * Answers only if every watcher of the stream has seen everything. Otherwise the client asks again (etcd-semantics
-   * 4.7). With `asEtcd`, there is also no answer while a watcher starts in the future.
+   * Responds only if every watcher of the stream is synced. Otherwise the client retries (etcd-semantics 4.7). With
+   * `asEtcd`, there is also no response while a watcher starts at a future revision.
    */
   progress(asEtcd = false): void {
     const revision = this.#host.progress();

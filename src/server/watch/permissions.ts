@@ -1,6 +1,6 @@
 /**
- * Checks whether a client may read the keys that it watches: when it creates a watcher, and after each change of users,
- * roles or permissions.
+ * Watch permissions: checks whether a client may read the keys that it watches. The check runs when it creates a
+ * watcher, and after each change of users, roles or permissions.
  */
 import { EMPTY } from "../../base/bytes.ts";
 import { FAILURES, StoreError } from "../../base/errors.ts";
@@ -17,11 +17,11 @@ export interface WatchRightsOptions {
   readonly replica: Replica;
   readonly logins: Logins;
   readonly clock: Clock;
-  /** How long a new watcher may wait for a right that this member has not applied yet. */
+  /** How long a new watcher may wait for a permission that this member has not applied yet. */
   readonly requestTimeoutMs: number;
 }
 
-/** The most requests of one stream that wait while rights are checked. */
+/** The maximum number of requests per stream that are queued during a permission check. */
 const WAITING_MAX = 1_024;
 
 export class WatchRights {
@@ -32,10 +32,10 @@ export class WatchRights {
   /** The caller's user. Decides which changes a watcher with `onlyReadable` gets. */
   #user: number = NOBODY;
   readonly #mayRead = (key: Uint8Array): boolean => this.#o.replica.machine.access.mayReadKeys(this.#user, [key]);
-  /** Requests that wait while rights are checked, because clients rely on the order of answers. */
+  /** Requests that are queued during a permission check, because clients rely on the order of responses. */
   #waiting: (() => void)[] | undefined;
 
-  /** `asEtcd`: a client of etcd reads the reasons with which watchers end. */
+  /** `asEtcd`: the cancel reasons are read by an etcd client. */
   constructor(options: WatchRightsOptions, identity: Identity, stream: ServerWatchStream, asEtcd: boolean) {
     this.#o = options;
     this.#asEtcd = asEtcd;
@@ -43,7 +43,7 @@ export class WatchRights {
     this.#stream = stream;
   }
 
-  /** Runs `step` when the requests before it are answered. Returns false if too many wait. */
+  /** Runs `step` once the requests before it are handled. Returns false if too many are queued. */
   inOrder(step: () => void): boolean {
     if (this.#waiting === undefined) step();
     else if (this.#waiting.push(step) > WAITING_MAX) return false;
@@ -63,7 +63,8 @@ export class WatchRights {
       ? replica.linearizable(deadline)
       : logins.linearizableForUnauthenticated(deadline)
     )
-      // The read may be rejected at once. Without a pause, all requests that wait on all streams would run in one turn.
+      // The read may be rejected immediately. Without yielding, the queued requests of all streams would run in one
+      // event loop iteration.
       .catch(() => new Promise<void>((resolve) => clock.defer(resolve)))
       .then(() => {
         const refusal = this.#refusal(request);
@@ -72,17 +73,19 @@ export class WatchRights {
         const waiting = this.#waiting ?? [];
         this.#waiting = undefined;
         while (waiting.length > 0 && this.#waiting === undefined) waiting.shift()!();
-        // If one of these requests must wait for a right too, the rest wait after it.
+        // If one of these requests must wait for a permission too, the rest queue up behind it.
         (this.#waiting as (() => void)[] | undefined)?.push(...waiting);
       });
   }
 
-  /** Drops the requests that wait. */
+  /** Drops the queued requests. */
   close(): void {
     this.#waiting?.splice(0);
   }
 
-  /** Ends the watchers whose keys the client may no longer read. Returns an error if the client must log in. */
+  /**
+   * Cancels the watchers whose keys the client may no longer read. Returns an error if the client must authenticate.
+   */
   check(): StoreError | undefined {
     const { machine } = this.#o.replica;
     if (!machine.users.isOn) return undefined;
@@ -118,8 +121,8 @@ export class WatchRights {
   }
 
   /**
-   * Returns the reason as Go prints the error, because etcd's Go client decides by the whole text whether to log in
-   * again.
+   * Formats the reason as Go prints the error, because etcd's Go client matches the whole text to decide whether to
+   * authenticate again.
    */
   #reasonOf({ code, message }: StoreError): string {
     const isDenied = code === "PERMISSION_DENIED";

@@ -15,13 +15,13 @@ import { type WireEvent, weightOf } from "../../protocol/watch.ts";
 /** `Machine` implements this. */
 export interface WatchSource {
   readonly store: Store;
-  /** Undefined if there is no such record. Version 0 is a tombstone. Throws `STATE_CORRUPT` for a damaged record. */
+  /** Undefined if there is no such record. Version 0 is a tombstone. Throws `STATE_CORRUPT` for a corrupt record. */
   find(main: number, sub: number): Change | undefined;
 }
 
 export type { WireEvent };
 
-/** The events that a watcher asked for. */
+/** The events that a watcher has requested. */
 export interface WatchSelection {
   readonly span: Span;
   readonly noPut: boolean;
@@ -38,7 +38,7 @@ export interface Batch {
   next: number;
   /** The first missing change of that revision. 0: all are missing. */
   sub: number;
-  /** The batch began in the history, so the watcher keeps up. */
+  /** The batch started in the history, so the watcher keeps up. */
   readonly isLive: boolean;
 }
 
@@ -47,8 +47,8 @@ const BATCH_EVENTS = 128;
 const BATCH_BYTES = 512 << 10;
 const BATCH_REVISIONS = 1_000;
 /**
- * A revision with more events than this is split, if the watcher accepts parts. Otherwise a range delete of a million
- * keys would block the event loop while it is encoded.
+ * A revision with more events than this is split, if the watcher accepts fragments. Otherwise a range delete of a
+ * million keys would block the event loop while it is encoded.
  */
 const PART_EVENTS = 1_024;
 
@@ -59,7 +59,7 @@ const NARROW_KEYS = 1_024;
 const REVISIONS_PER_KEY = 4;
 
 /**
- * Keeps compactions from dropping records that a read from revision `next` on needs, until `unpin` is called. `next` is
+ * Protects the records that a read from revision `next` on needs from compaction, until `unpin` is called. `next` is
  * not compacted yet.
  */
 export function pinFor({ store }: WatchSource, next: number): { readonly pinned: number; readonly unpin: () => void } {
@@ -76,7 +76,7 @@ export class BatchReader {
   /** A compaction may have left only the last record of each key at this revision. Later revisions are complete. */
   readonly #pinned: number;
   readonly #budget: Budget;
-  /** The size of a part in bytes. Undefined: revisions are not split. */
+  /** The size of a fragment in bytes. Undefined: revisions are not split. */
   #partBytes: number | undefined;
   /** Where an earlier batch ended within the first revision. */
   #from: number;
@@ -134,7 +134,7 @@ export class BatchReader {
   }
 
   /**
-   * Reads from the history in memory, which no compaction thins out. Returns false if the batch ends within the
+   * Reads from the history in memory, which compactions do not affect. Returns false if the batch ends within the
    * revision.
    */
   *#readChanges(revision: number, changes: Changes): Slices<boolean> {
@@ -180,7 +180,7 @@ export class BatchReader {
 
   /** Reads the revision of the last compaction. If it changed a key twice, the first of the two records may be gone. */
   *#readCompacted(revision: number): Slices<boolean> {
-    // Do not split this revision: the search visits all keys, and would begin again for each part.
+    // Do not split this revision: the search visits all keys, and would start again for each fragment.
     this.#partBytes = undefined;
     let subs: number[] = [];
     const { store } = this.#source;
@@ -192,7 +192,7 @@ export class BatchReader {
     return true;
   }
 
-  /** The key index names the records of these keys, so no others are read. */
+  /** The key index lists the records of these keys, so no others are read. */
   *#readKeys(names: readonly Uint8Array[]): Slices<void> {
     const { store } = this.#source;
     const { keys } = store;

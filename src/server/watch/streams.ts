@@ -1,6 +1,6 @@
 /**
  * The watch streams of this member. The hub finds the events. This file adds headers, limits the number of streams, and
- * ends streams when the member stops or has no leader for long.
+ * closes streams when the member stops or has had no leader for long.
  */
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
@@ -19,8 +19,8 @@ import { WatchHub, type WatchSink } from "./hub.ts";
 import { WatchRights } from "./permissions.ts";
 
 /**
- * After this many checks without a leader, the member ends all streams that require one. The checks are one election
- * timeout apart. If streams ended sooner, thousands of clients would be refused again and again during each election.
+ * After this many checks without a leader, the member closes all streams that require one. The checks are one election
+ * timeout apart. If streams closed sooner, thousands of clients would be rejected repeatedly during each election.
  */
 const LOOKS_WITHOUT_LEADER = 3;
 /** Unauthenticated callers get a sixteenth of the streams, and at most this many. They never get a watcher. */
@@ -38,11 +38,11 @@ export interface WatchesOptions {
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly watchProgressIntervalMs?: number | undefined;
-  /** The history that automatic compaction keeps. `undefined` if it is off. */
+  /** The history that auto-compaction keeps. `undefined` if it is off. */
   readonly retention: Retention | undefined;
-  /** A larger message is split if the watcher asked for fragments. */
+  /** A larger message is split if the watcher requested fragments. */
   readonly maxMessageBytes: number;
-  /** The most watchers, and the most streams, of all connections together. */
+  /** The maximum number of watchers, and of streams, over all connections. */
   readonly maxWatchers: number;
   /** Sends the leaders of an election to a stream. */
   readonly observe: (
@@ -51,13 +51,13 @@ export interface WatchesOptions {
     identity: Identity,
   ) => Pick<ServedWatch, "resume" | "close">;
   readonly logins: Logins;
-  /** How long a new watcher may wait for a right that this member has not applied yet. */
+  /** How long a new watcher may wait for a permission that this member has not applied yet. */
   readonly requestTimeoutMs: number;
 }
 
 interface OpenStream {
   readonly requireLeader: boolean;
-  /** Checks the rights of its watchers again. */
+  /** Checks the permissions of its watchers again. */
   check(): void;
   end(error: StoreError): void;
 }
@@ -66,17 +66,20 @@ export class Watches implements Part {
   readonly #o: WatchesOptions;
   readonly #hub: WatchHub;
   readonly #open = new Set<OpenStream>();
-  /** The open streams whose callers had no valid login when they opened them. */
+  /** The open streams whose callers were unauthenticated when they opened them. */
   readonly #unauthenticated = new Set<OpenStream>();
   #timer: Timer | undefined;
   /** All watchers of a change get the same header. */
   #header: ResponseHeader | undefined;
   #looks = 0;
-  /** When the current period began (`PERIODS_PER_RETENTION`). */
+  /** When the current period started (`PERIODS_PER_RETENTION`). */
   #period = { atMs: 0, revision: 0 };
   /** The users' `permissions` when all watchers were last checked. Each change of users makes a new object. */
   #version: object;
-  /** Streams that were refused or ended because there were too many streams, watchers or waiting requests. */
+  /**
+   * The number of streams that were rejected or closed because there were too many streams, watchers or queued
+   * requests.
+   */
   refused = 0;
 
   constructor(options: WatchesOptions) {
@@ -115,7 +118,7 @@ export class Watches implements Part {
   }
 
   applied(): void {
-    // First check the rights: a user who has lost one must not get the changes that follow.
+    // Check the permissions first: a user who has lost one must not get the changes that follow.
     if (this.#o.replica.machine.users.permissions !== this.#version) this.#checkAll();
     this.#hub.published();
   }
@@ -130,7 +133,7 @@ export class Watches implements Part {
     for (const open of [...this.#open]) open.check();
   }
 
-  /** If the stream is refused, `outlet.ended` gets the reason in a later turn. */
+  /** If the stream is rejected, `outlet.ended` gets the reason in a later event loop iteration. */
   open(
     outlet: WatchOutlet,
     { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
@@ -146,7 +149,8 @@ export class Watches implements Part {
       get writable() {
         return outlet.writable;
       },
-      // Field by field: a spread costs more than all else here, and one change may go to thousands of watchers.
+      // Copy field by field: a spread costs more than everything else here, and one change may go to thousands of
+      // watchers.
       send: (update) =>
         outlet.send({
           header: this.#headerOf(update.revision),
@@ -174,7 +178,7 @@ export class Watches implements Part {
       requireLeader,
       check: () => {
         const refusal = rights.check();
-        // A client with a password logs in again, reopens the watch and misses nothing.
+        // A client with a password authenticates again, reopens the watch and misses nothing.
         if (refusal !== undefined) open.end(new StoreError("CONNECTION_LOST", { cause: refusal }));
       },
       end: (error) => {
@@ -246,20 +250,23 @@ export class Watches implements Part {
     this.end(new StoreError("STOPPED", { cause }));
   }
 
-  /** The member shuts down. Clients get the newest revision first, so that they can stay away for a whole retention. */
+  /**
+   * Graceful shutdown. Clients get the newest revision first, so that they can stay disconnected for a whole retention
+   * period.
+   */
   shutDown(): void {
     this.#hub.notifyBeforeStop();
     this.end(new StoreError("STOPPED"));
   }
 
-  /** The member stops. */
+  /** Fails all streams, because the member stops. */
   end(error: StoreError): void {
     this.#timer?.cancel();
     for (const open of [...this.#open]) open.end(error);
     this.#hub.stop();
   }
 
-  /** Ends like a killed process, without telling the clients. */
+  /** Stops like a killed process, without notifying the clients. */
   stop(): void {
     this.#timer?.cancel();
     this.#open.clear();

@@ -1,6 +1,6 @@
 /**
- * Finds the watchers of a changed key. Single keys are in a map, ranges in an interval tree. So a change costs little,
- * even if there are many watchers of other keys.
+ * The watcher index: finds the watchers of a changed key. Single keys are in a map, ranges in an interval tree. So a
+ * change is cheap, even if there are many watchers of other keys.
  */
 import { prng } from "../../base/prng.ts";
 import type { Span } from "../../protocol/range.ts";
@@ -10,7 +10,7 @@ interface TreapNode<W> {
   readonly low: string;
   readonly high: string;
   readonly watchers: Set<W>;
-  /** Random, and higher than that of both children. This keeps the tree flat. */
+  /** Random, and higher than that of both children. This keeps the tree balanced. */
   readonly priority: number;
   left: TreapNode<W> | undefined;
   right: TreapNode<W> | undefined;
@@ -64,8 +64,8 @@ export class WatchIndex<W> {
   }
 
   /**
-   * Visits each watcher whose span has `key` (a byte string), always in the same order. `visit` must not add or remove
-   * watchers. Returns the work done: watchers visited and ranges compared.
+   * Visits each watcher whose span contains `key` (a byte string), always in the same order. `visit` must not add or
+   * remove watchers. Returns the work done: watchers visited and ranges compared.
    */
   matches(key: string, visit: (watcher: W) => void): number {
     const exact = this.#exact.get(key);
@@ -90,7 +90,7 @@ function find<W>(node: TreapNode<W> | undefined, span: Span): TreapNode<W> | und
   return undefined;
 }
 
-/** Visits the ranges that have `key`. Skips each subtree whose ranges all end before the key. */
+/** A stabbing query: visits the ranges that contain `key`. Skips each subtree whose ranges all end before the key. */
 function stab<W>(node: TreapNode<W> | undefined, key: string, visit: (watcher: W) => void): number {
   let work = 0;
   for (; node !== undefined && node.reach > key; node = node.right) {

@@ -1,6 +1,6 @@
 import { OK, type Verdict, violation } from "./verdict.ts";
 
-/** The time for which a holder believes that it has the lock or leads. */
+/** The period in which a holder believes that it holds the lock or the leadership. */
 export interface Tenure {
   readonly holder: string;
   readonly token: number;
@@ -11,38 +11,41 @@ export interface Tenure {
   deadline: number;
   /** The holder lost its session. */
   lost: boolean;
-  /** The release failed, or had no answer. So the holder may still have the lock, and get the same token again. */
+  /**
+   * True if the release failed, or got no response. The holder may then still hold the lock, and get the same token
+   * again.
+   */
   kept?: boolean;
 }
 
-/** An attempt to write in a transaction that is guarded by the holder's token. */
+/** An attempted write, in a transaction that is guarded by the holder's fencing token. */
 export interface Effect {
   readonly id: string;
   readonly holder: string;
   readonly token: number;
-  /** "refused": the token was too old. "rejected": another error, and nothing was written. */
+  /** "refused": the fencing token was stale. "rejected": another error, and nothing was written. */
   outcome: "landed" | "refused" | "rejected" | "unknown";
 }
 
-/** An effect that is in the store. */
+/** A fenced write that was committed to the store. */
 export interface LandedEffect {
   readonly revision: number;
   readonly token: number;
   readonly id: string;
 }
 
-/** A time for which a holder's process was paused. `until` is Infinity while it lasts. */
+/** A period in which a holder's process was paused. `until` is Infinity while the pause lasts. */
 export interface Pause {
   readonly holder: string;
   readonly from: number;
   until: number;
 }
 
-/** Everything that happened to one lock or election. */
+/** The history of one lock or election. */
 export interface Contention {
   readonly tenures: readonly Tenure[];
   readonly effects: readonly Effect[];
-  /** In the order of revisions. */
+  /** In revision order. */
   readonly landed: readonly LandedEffect[];
   readonly pauses: readonly Pause[];
   /** How late a holder may notice that it has lost its session, in milliseconds. Default 0, for virtual time. */
@@ -50,8 +53,8 @@ export interface Contention {
 }
 
 /**
- * Checks three promises of a lock or an election. Guarded writes take effect in the order of their tokens. There is one
- * holder at a time. A holder learns in time that it has lost its session.
+ * Checks three guarantees of a lock or an election. Fenced writes take effect in the order of their fencing tokens.
+ * There is one holder at a time (mutual exclusion). A holder learns in time that it has lost its session.
  */
 export function checkFencing(contention: Contention): Readonly<Record<string, Verdict>> {
   return {
@@ -107,7 +110,7 @@ function rising({ tenures }: Contention): Verdict {
   return OK;
 }
 
-/** Until a holder releases the lock or its deadline passes, nobody else may hold it. */
+/** Until a holder releases the lock or its deadline passes, no other process may hold it. */
 function alone({ tenures }: Contention): Verdict {
   const pair = overlaps(tenures, (tenure) => Math.min(tenure.until, tenure.deadline))[0];
   return pair === undefined ? OK : violation(`${describe(pair[1])} began while ${describe(pair[0])} held`);
@@ -131,8 +134,8 @@ function learned({ tenures, pauses, slackMs = 0 }: Contention): Verdict {
 }
 
 /**
- * How often two holders believed at the same time that they held the lock. This happens when a holder is paused past
- * its deadline. No lock can prevent that, but guarded writes are safe.
+ * Counts how often two holders believed at the same time that they held the lock. This happens when a holder is paused
+ * past its deadline. No lock can prevent that, but fenced writes stay safe.
  */
 export function unguardedOverlaps(tenures: readonly Tenure[]): number {
   return overlaps(tenures, ({ until }) => until).length;

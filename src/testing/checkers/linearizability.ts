@@ -1,15 +1,16 @@
 /**
- * Looks for an order of the operations that explains every answer, with each operation between its call and its answer.
- * The search follows Wing and Gong, with Lowe's cache of visited states.
+ * The linearizability checker. It searches for an order of the operations that explains every response, with each
+ * operation between its invocation and its response. The search follows Wing and Gong, with Lowe's cache of visited
+ * states.
  *
- * The revisions in the answers leave little to search. A write that was answered with revision r is the write at r. A
- * read that was answered at r comes between the writes at r and r+1. The search must only fill the gaps. A gap is a
- * revision that no answered write has, so one of the writes with unknown outcome must have it.
+ * The revisions in the responses leave little to search. A write acknowledged with revision r is the write at r. A read
+ * that returned revision r comes between the writes at r and r+1. So the search only has to fill the gaps. A gap is a
+ * revision that no acknowledged write has, so it must belong to a write with an unknown outcome.
  *
  *   revision   2      3        4          5
- *              put a  put b    (nobody)   put a      <- one of the unknown writes, or a violation
+ *              put a  put b    (gap)      put a      <- one of the unknown writes, or a violation
  *
- * If no write fits a gap, the search returns to the last choice that matters for the conflict (conflict-directed
+ * If no write fits a gap, the search jumps back to the last choice that matters for the conflict (conflict-directed
  * backjumping, Prosser 1993).
  */
 import { sha256 } from "@noble/hashes/sha2.js";
@@ -30,11 +31,11 @@ import { OK, type Verdict, violation } from "./verdict.ts";
 export interface LinearizabilityOptions {
   /** After this many states the search gives up and returns "unknown". Default 500,000. */
   readonly maxStates?: number;
-  /** Also checks serializable reads: each must show the state at its revision, however old. */
+  /** Also checks serializable reads: each must show the state at its revision, however stale. */
   readonly withSerializable?: boolean;
 }
 
-/** Why an order fails: the gaps where another write might help, and the kinds of writes of which none was left. */
+/** Why an order fails: the gaps where another write might help, and the kinds of writes that were exhausted. */
 interface Conflict {
   readonly gaps: ReadonlySet<number>;
   readonly kinds: ReadonlySet<Kind>;
@@ -53,15 +54,15 @@ interface Choice {
 }
 
 /**
- * The cache of failed orders is cleared when it holds this many gaps and kinds, which take about 50 MB. After that, the
- * search only takes longer.
+ * The cache of failed orders is cleared when it holds this many gaps and kinds, about 50 MB. Clearing it only slows the
+ * search down.
  */
 const REMEMBERED_MAX = 2_000_000;
 
 /**
- * Looks for an order of the operations that explains every answer. Each operation must take effect between its call and
- * its answer. The order may leave out writes with unknown outcome. Returns "unknown" if the search takes too many
- * steps.
+ * Checks that a history is linearizable: searches for an order of the operations that explains every response. Each
+ * operation must take effect between its invocation and its response. The order may omit writes with an unknown
+ * outcome. Returns "unknown" if the search takes too many steps.
  */
 export function checkLinearizability(operations: readonly Operation[], options: LinearizabilityOptions = {}): Verdict {
   const maxStates = options.maxStates ?? 500_000;
@@ -123,7 +124,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     kinds: new Set(),
   });
 
-  /** Returns a key of this write that a read shows with another value, if there is one. */
+  /** Returns a key of this write that a read shows with a different value, if there is one. */
   const misfit = (before: ModelState, after: ModelState, request: HistoryRequest): string | undefined => {
     const at = after.revision;
     for (const kv of facts.seenAt(at)) if (!sameKeyValue(after.keys.get(kv.key), kv)) return kv.key;
@@ -136,7 +137,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
   };
 
   /**
-   * Continues the order by one revision. At a gap, adds a choice instead. Returns "ok" after the last revision, or a
+   * Extends the order by one revision. At a gap, adds a choice instead. Returns "ok" after the last revision, or a
    * conflict if the order fails.
    */
   const advance = (): Conflict | "ok" | undefined => {
@@ -172,12 +173,13 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     const exhausted = new Set<Kind>();
     const kinds: Kind[] = [];
     for (const kind of facts.kindsAt(next)) {
-      // The kinds are sorted by their first calls, so all later kinds were also called too late.
+      // The kinds are sorted by their first invocation, so all later kinds were also invoked too late.
       if (kind.operations[0]!.invoked > latest) break;
       if ((kind.operations[kind.used]?.invoked ?? Infinity) > latest) exhausted.add(kind);
       else kinds.push(kind);
     }
-    // A write without an answer most likely took effect soon after its call, or never. So try the latest calls first.
+    // A write without a response most likely took effect soon after its invocation, or never. So try the latest
+    // invocations first.
     kinds.sort((a, b) => b.operations[b.used]!.invoked - a.operations[a.used]!.invoked);
     choices.push({ gap: next, state, memory, kinds, tried: 0, picked: undefined, gaps: new Set(), exhausted });
     return undefined;
@@ -251,7 +253,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
   }
 }
 
-/** Remembers which orders have failed, by a hash of their state and of the writes that they used. */
+/** Caches the orders that have failed, by a hash of their state and of the writes that they used. */
 class Memory {
   readonly #conflicts = new Map<string, Conflict>();
   #weight = 0;
@@ -274,7 +276,7 @@ type Mark = readonly [number, number, number, number];
 
 const NO_MARK: Mark = [0, 0, 0, 0];
 
-/** Hashes a text. `together` combines the hashes of several texts into one, which does not depend on their order. */
+/** Hashes a string. `together` combines several hashes into one, independent of their order. */
 function markOf(text: string): Mark {
   const view = viewOf(sha256(encodeUtf8(text)));
   return [view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12)];
@@ -301,7 +303,7 @@ function memoryOf(state: ModelState, used: Mark): string {
   return `${state.revision} ${mark.join(" ")}`;
 }
 
-/** The keys that explain why the model's answer differs from the real one. */
+/** The keys that explain why the model's response differs from the real one. */
 function differing(facts: OrderFacts, { request, result }: Known, model: ModelResult): readonly string[] {
   if (request.kind !== "txn") return differingKeys(facts, request, result as HistoryOpResult, model as HistoryOpResult);
   if (result.kind !== "txn" || model.kind !== "txn" || result.succeeded !== model.succeeded)
@@ -340,7 +342,7 @@ export function isSerializable(operation: Operation): boolean {
   return operation.request.kind === "get" && operation.request.serializable === true;
 }
 
-/** Whether an answered operation wrote anything. */
+/** Whether an acknowledged operation wrote anything. */
 export function changed(operation: Known): boolean {
   const { request, result } = operation;
   if (result.kind === "put") return true;
@@ -353,13 +355,16 @@ export function changed(operation: Known): boolean {
   });
 }
 
-/** An operation that was answered before another one was called must come first. Returns the first violation. */
+/**
+ * Checks the real-time order: an operation that completed before another was invoked must come first. Returns the first
+ * violation.
+ */
 function realTime(
   writes: ReadonlyMap<number, Known>,
   reads: ReadonlyMap<number, readonly Known[]>,
 ): string | undefined {
   const revisions = [...new Set([...writes.keys(), ...reads.keys()])].sort((a, b) => a - b);
-  let latest: Known | undefined; // The operation with the latest call so far.
+  let latest: Known | undefined; // The operation with the latest invocation so far.
   const check = (operation: Known): string | undefined =>
     latest !== undefined && operation.returned < latest.invoked
       ? `out of real time: ${describeOperation(latest)} was called after the answer of ${describeOperation(operation)}`

@@ -1,14 +1,19 @@
-/** A simpler check than the one for linearizability. It is unlikely that both checks overlook the same lost write. */
+/**
+ * The lost write checker. It is simpler than the linearizability checker, so both are unlikely to miss the same lost
+ * write.
+ */
 import { describeOperation, type HistoryKeyValue, type HistoryOp, type Operation } from "../history.ts";
 import { OK, type Verdict, violation } from "./verdict.ts";
 
-/** The whole store, as a linearizable read showed it after all operations. */
+/** The whole store, as a linearizable read returned it after all operations. */
 export interface FinalState {
   readonly revision: number;
   readonly kvs: readonly HistoryKeyValue[];
 }
 
-/** At the end, each key must have its last acknowledged value or a later one. */
+/**
+ * Checks that no acknowledged write is lost: at the end, each key must have its last acknowledged value or a later one.
+ */
 export function checkLostWrites(operations: readonly Operation[], final: FinalState): Verdict {
   interface LastWrite {
     readonly revision: number;

@@ -1,4 +1,4 @@
-/** A model of the store: slow, and obviously right. */
+/** The reference model of the store: slow, and obviously correct. */
 import type {
   HistoryCompare,
   HistoryKeyValue,
@@ -8,7 +8,7 @@ import type {
   HistoryResult,
 } from "../history.ts";
 
-/** A state never changes: `step` returns a new one. */
+/** A state is immutable: `step` returns a new one. */
 export interface ModelState {
   readonly revision: number;
   readonly keys: ReadonlyMap<string, HistoryKeyValue>;
@@ -41,7 +41,7 @@ export function canWrite(request: HistoryRequest): boolean {
   return request.kind !== "txn" || [...request.success, ...request.failure].some((op) => op.kind !== "get");
 }
 
-/** Whether an answer is the same as the model's. The caller compares the revisions. */
+/** Whether a response matches the model's. The caller compares the revisions. */
 export function agrees(answer: HistoryResult, model: ModelResult): boolean {
   if (answer.kind === "txn") {
     return (

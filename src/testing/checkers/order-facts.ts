@@ -1,24 +1,24 @@
 /**
- * Facts about the order of writes that follow from the answers alone, before the search in linearizability.ts. A gap is
- * a revision that no answered write has. This class knows which writes with unknown outcome may fill a gap, and where a
- * key certainly was not written.
+ * Constraints on the order of writes that follow from the responses alone, computed before the search in
+ * linearizability.ts. A gap is a revision that no acknowledged write has. This class knows which writes with an unknown
+ * outcome may fill a gap, and where a key certainly was not written.
  */
 import type { HistoryKeyValue, HistoryOp, HistoryRequest, Operation } from "../history.ts";
 import { canWrite, INITIAL, shown } from "./model.ts";
 
 export type Known = Operation & { readonly result: NonNullable<Operation["result"]> };
 
-/** Interchangeable writes with unknown outcome. The search uses them in the order of their calls. */
+/** Interchangeable writes with an unknown outcome. The search uses them in invocation order. */
 export interface Kind {
   readonly operations: readonly Operation[];
-  /** If somebody read a value that only this write can have written: the revision of that value. */
+  /** If a read returned a value that only this write can have written: the revision of that value. */
   readonly home: number | undefined;
   /** How many of `operations` are in the order that the search is trying. */
   used: number;
 }
 
 export class OrderFacts {
-  /** Revisions that no answered write has. */
+  /** The revisions that no acknowledged write has. */
   readonly gaps: readonly number[];
   readonly last: number;
   readonly #kinds: readonly Kind[];
@@ -29,7 +29,7 @@ export class OrderFacts {
   readonly #pins = new Map<string, HistoryKeyValue[]>();
   /** For each key, the revisions at which it certainly was absent. */
   readonly #absent = new Map<string, number[]>();
-  /** For each key, the ranges of revisions in which it certainly was not written, both ends included. */
+  /** For each key, the inclusive ranges of revisions in which it certainly was not written. */
   readonly #untouched = new Map<string, [number, number][]>();
   /** For each key, the revisions at which it certainly was put. */
   readonly #certain = new Map<string, readonly number[]>();
@@ -60,8 +60,8 @@ export class OrderFacts {
   }
 
   /**
-   * The time of the first answer that shows this revision or a later one. The write at this revision must have been
-   * called before that time.
+   * The time of the first response that shows this revision or a later one. The write at this revision must have been
+   * invoked before that time.
    */
   deadline(at: number): number {
     const { revisions, times } = this.#soonest;
@@ -73,7 +73,7 @@ export class OrderFacts {
     return this.#seenAt.get(at) ?? [];
   }
 
-  /** The writes that may fill a gap, in the order of their first calls. */
+  /** The writes that may fill a gap, in the order of their first invocation. */
   kindsAt(gap: number): readonly Kind[] {
     const known = this.#kindsAt.get(gap);
     if (known !== undefined) return known;
@@ -263,7 +263,7 @@ function kindsOf(
       if (op.kind !== "put") return op;
       const text = `${op.key}|${op.value}`;
       if (seen.has(text) && writer.get(text) === operation.op) home = seen.get(text);
-      // If nobody has read or compared a value, it does not matter which one it is.
+      // If no operation has read or compared a value, the exact value does not matter.
       return seen.has(text) || compared.has(text) ? op : { kind: "put", key: op.key, value: "" };
     };
     const { request } = operation;
@@ -302,7 +302,7 @@ const ascending = (a: number, b: number): number => a - b;
 const modOf = (kv: HistoryKeyValue): number => kv.mod;
 const itself = (value: number): number => value;
 
-/** The index of the first item that is not below `at`. */
+/** Binary search: the index of the first item that is not below `at`. */
 function firstFrom(sorted: readonly number[], at: number): number;
 function firstFrom<T>(sorted: readonly T[], at: number, of: (item: T) => number): number;
 function firstFrom(sorted: readonly unknown[], at: number, of: (item: never) => number = itself as never): number {

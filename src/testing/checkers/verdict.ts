@@ -1,4 +1,7 @@
-/** "unknown" means that the checker gave up at a limit, which the message names. This fails a run too. */
+/**
+ * The result of a checker. "unknown" means that the checker gave up at a limit, which the message names. That also
+ * fails a run.
+ */
 export type Verdict =
   | { readonly verdict: "ok" }
   /** `fragment` is the smallest part of the history that shows the violation. */

@@ -43,7 +43,7 @@ export function dialWebSocket(clock: Clock, url: string, timeoutMs: number, sign
   });
 }
 
-/** Browsers do not tell a page why its WebSocket was refused. A plain request shows whether a server is there. */
+/** Browsers do not tell a page why its WebSocket was rejected. A plain HTTP request shows whether a server is there. */
 async function whyRefused(target: string, signal: AbortSignal): Promise<string> {
   try {
     const { type, status } = await fetch(target.replace("ws", "http"), { mode: "no-cors", signal });

@@ -1,6 +1,6 @@
 /**
- * The server's side of one HTTP/2 connection (RFC 9113). It turns received bytes into exchanges, and their answers into
- * bytes to send. The caller owns the socket and the clock.
+ * The HTTP/2 server: one connection (RFC 9113), without I/O. It turns received bytes into exchanges, and their
+ * responses into bytes to send. The caller owns the socket and the clock.
  */
 
 import { concatBytes, get32 } from "../../base/bytes.ts";
@@ -31,53 +31,53 @@ export interface Http2Options {
   readonly certificateName?: string | undefined;
   readonly onRequest: (exchange: HttpExchange) => void;
   /**
-   * `Http2Connection.output` has something to send. With `isAll`, every complete request has its answer, so there is no
-   * reason to wait for more. Do not call `output` within this callback.
+   * `Http2Connection.output` has something to send. With `isAll`, every complete request has its response, so there is
+   * no reason to wait for more. Do not call `output` within this callback.
    */
   readonly onOutput: (isAll: boolean) => void;
-  /** The most bytes of answers that may wait. Default `BACKLOG_BYTES_MAX`. */
+  /** The maximum bytes of queued responses. Default `BACKLOG_BYTES_MAX`. */
   readonly backlogBytes?: number;
-  /** Pays for open streams and for everything that waits to be sent. Default: no limit. */
+  /** Is charged for open streams and for everything that is queued for sending. Default: no limit. */
   readonly account?: MemoryAccount;
 }
 
-/** The window of all requests together. It limits the memory for data that handlers have not consumed. */
+/** The flow-control window of the connection. It limits the memory for data that handlers have not consumed. */
 const WINDOW_BYTES = 16 << 20;
-/** The window of a new connection, which the protocol defines. */
+/** The initial window of a connection, which the protocol defines. */
 const FIRST_WINDOW_BYTES = 65_535;
 const WINDOW_BYTES_MAX = 2 ** 31 - 1;
 /**
  * The memory of an open stream and its handler, besides the headers. Only the memory budget limits the number of
- * streams. If the settings named a limit, a client that reached it would wait for ever, and get no error.
+ * streams. If the settings announced a limit, a client that reached it would wait forever, and get no error.
  */
 const STREAM_OVERHEAD = 2_048;
 /**
- * A stream of an unauthenticated connection counts more. When connections close, all their streams end in one turn of
- * the event loop, so there must be few.
+ * A stream of an unauthenticated connection is charged more. When connections close, all their streams are aborted in
+ * one event loop iteration, so there must be few.
  */
 const UNAUTHENTICATED_STREAM_BYTES = 16_384;
-/** The memory of a waiting reply, or of a part of a header block, besides its own bytes. */
+/** The memory of a queued control frame, or of a fragment of a header block, besides its own bytes. */
 const FRAME_OVERHEAD = 256;
-/** The largest headers of a request, as in Node.js for HTTP/1.1. */
+/** The maximum size of a request's headers, as in Node.js for HTTP/1.1. */
 const HEADER_BYTES_MAX = 16 << 10;
-/** The largest block of compressed headers. Even the headers of a refused request must be decoded. */
+/** The maximum size of a compressed header block. Even the headers of a rejected request must be decoded. */
 const BLOCK_BYTES_MAX = 64 << 10;
 /**
- * The most frames that cause no useful work, such as pings, between two calls of `beat`. Each DATA frame of a response
- * allows one more, because gRPC for Go sends a ping after each response.
+ * Flood protection: the maximum number of frames that cause no useful work, such as pings, between two calls of `beat`.
+ * Each DATA frame of a response allows one more, because gRPC for Go sends a ping after each response.
  */
 const IDLE_FRAMES_MAX = 10_000;
-/** New settings count as this many of these frames, because clients rarely need them. */
+/** A SETTINGS frame counts as this many of these frames, because clients rarely need one. */
 const SETTINGS_COST = 100;
-/** The most replies, for example to pings, that wait for a client that reads nothing. */
+/** The maximum number of control frames, such as ping acks, that are queued for a client that does not read. */
 const REPLIES_MAX = 10_000;
-/** In beats (seconds): the longest wait for a client's first settings. */
+/** The timeout for a client's first settings, in ticks (seconds). */
 const GREETING_BEATS = 10;
-/** After this many silent beats the member sends a ping, so that proxies keep the connection. */
+/** After this many silent ticks the member sends a ping, so that proxies keep the connection open. */
 const PING_BEATS = 30;
 /**
- * A client may be busy, and not read its socket for long. So the connection ends only after two hours and 20 seconds,
- * as in etcd. TCP keep-alive finds dead machines sooner.
+ * A client may be busy, and not read its socket for long. So the connection is closed only after two hours and 20
+ * seconds, as in etcd. TCP keep-alive detects dead machines sooner.
  */
 const SILENCE_BEATS = 7_220;
 
@@ -89,7 +89,7 @@ const FULL_WINDOW = frameOf(TYPE.window, 0, 0, WINDOW_BYTES - FIRST_WINDOW_BYTES
 const SETTINGS_ACK = frameOf(TYPE.settings, FLAG.ack, 0);
 const PING = frameOf(TYPE.ping, 0, 0, 0, 0);
 
-/** The connection remembers how the last streams ended, up to this many. Late frames of older streams are ignored. */
+/** The connection remembers how this many of the last streams were closed. Late frames of older streams are ignored. */
 const FATES = 1_024;
 const FATE = { skipped: 0, opened: 1, cutByUs: 2 } as const;
 
@@ -110,7 +110,7 @@ interface HeaderBlock {
 export class Http2Connection implements StreamOwner {
   readonly account: MemoryAccount;
   readonly #o: Http2Options;
-  /** Charges the replies and the incomplete frames. */
+  /** Charges the queued control frames and the incomplete frames. */
   readonly #gauge: BufferGauge;
   readonly #backlogBytes: number;
   readonly #decoder = new HpackDecoder();
@@ -118,7 +118,7 @@ export class Http2Connection implements StreamOwner {
   readonly #streams = new Map<number, Http2Stream>();
   readonly #fates = new Uint8Array(FATES);
   #lastId = 0;
-  /** How many complete requests have no complete answer yet. */
+  /** How many complete requests have no complete response yet. */
   #unanswered = 0;
 
   /** How much of the client's preface has arrived. The first settings follow it. */
@@ -128,21 +128,21 @@ export class Http2Connection implements StreamOwner {
   #partial: Uint8Array | undefined;
   #partialBytes = 0;
   #block: HeaderBlock | undefined;
-  /** Bytes that the client may still send. */
+  /** The receive window: bytes that the client may still send. */
   #room = WINDOW_BYTES;
   /** Bytes consumed since the last window update. */
   #owedBytes = 0;
 
-  /** Bytes that this side may still send on all streams together. */
+  /** The send window: bytes that this side may still send on all streams together. */
   #window = FIRST_WINDOW_BYTES;
-  /** Bytes that this side may send on a new stream at first. */
+  /** The initial send window of a new stream. */
   #streamWindow = FIRST_WINDOW_BYTES;
   /** `#streamWindow` has grown, and `#wakeStreams` has not run yet. */
   #hasGrown = false;
   /** How many streams `#wakeStreams` may visit. Each received byte pays for one. */
   #visits = 0;
   #replies: Uint8Array[] = [START, FULL_WINDOW];
-  /** Streams with something new to send go first, so that a watch's event need not wait for a large answer. */
+  /** Streams with something new to send go first, so that a watch event need not wait for a large response. */
   readonly #fresh = new Set<Http2Stream>();
   readonly #long = new Set<Http2Stream>();
   #queuedBytes = 0;
@@ -160,7 +160,7 @@ export class Http2Connection implements StreamOwner {
     this.#backlogBytes = options.backlogBytes ?? BACKLOG_BYTES_MAX;
   }
 
-  /** The bytes may be cut anywhere. No reference to them is kept. */
+  /** The bytes may be split anywhere. No reference to them is kept. */
   receive(bytes: Uint8Array): void {
     let at = 0;
     while (this.#greetedBytes < PREFACE.length && at < bytes.length && !this.isOver) {
@@ -194,7 +194,7 @@ export class Http2Connection implements StreamOwner {
     this.#gauge.set(this.#replies.length * FRAME_OVERHEAD + (this.#partial?.length ?? 0) + block);
   }
 
-  /** Returns how many bytes it took. */
+  /** Returns how many bytes it consumed. */
   #complete(partial: Uint8Array, bytes: Uint8Array, at: number): number {
     const count = Math.min(partial.length - this.#partialBytes, bytes.length - at);
     partial.set(bytes.subarray(at, at + count), this.#partialBytes);
@@ -271,7 +271,7 @@ export class Http2Connection implements StreamOwner {
         else this.#onWindow(get32(bytes, from) & 0x7fff_ffff, id);
         return;
       case TYPE.goAway:
-        // A valid GOAWAY needs no answer: the client opens no more streams, and closes the connection itself.
+        // A valid GOAWAY needs no response: the client opens no more streams, and closes the connection itself.
         if (id !== 0) this.fail(CODE.protocol, "a GOAWAY with a stream's id");
         else if (length < 8) this.fail(CODE.frameSize, "a GOAWAY that is too short");
         return;
@@ -395,7 +395,7 @@ export class Http2Connection implements StreamOwner {
     }
     if (size === 0 && !isLast && !this.#tolerates(1)) return;
     stream.heldBytes += length;
-    // No handler gets the padding, or data after the end of the answer. So count these bytes as consumed.
+    // No handler gets the padding, or data after the end of the response. So count these bytes as consumed.
     this.consumed(stream, stream.isFinished ? length : length - size);
     if (size > 0 && !stream.isFinished) {
       this.#guarded(stream, () => stream.onData(bytes.subarray(body[0], body[1])));
@@ -453,7 +453,9 @@ export class Http2Connection implements StreamOwner {
     if (window > WINDOW_BYTES_MAX) this.fail(CODE.flowControl, "a window that is too large");
   }
 
-  /** Visits every stream. A client that changes its settings more often than it pays for waits until the next beat. */
+  /**
+   * Visits every stream. A client that changes its settings more often than `#visits` allows waits until the next tick.
+   */
   #wakeStreams(): void {
     this.#hasGrown = false;
     for (const stream of this.#streams.values()) if (!this.isOver) this.#widen(stream, 0);
@@ -509,7 +511,7 @@ export class Http2Connection implements StreamOwner {
     this.#lastId = id;
   }
 
-  /** A frame of a closed stream is an error, unless it was under way when this side reset the stream. */
+  /** A frame of a closed stream is an error, unless it was in flight when this side reset the stream. */
   #onLate(id: number): void {
     if (id === 0 || id > this.#lastId) {
       if (!this.#isClosing || id === 0) this.fail(CODE.protocol, "a frame of a stream that nobody opened");
@@ -521,7 +523,7 @@ export class Http2Connection implements StreamOwner {
     if (fate === FATE.skipped) this.fail(CODE.protocol, "a frame of a skipped stream");
   }
 
-  /** Counts frames that cause no useful work. If there are too many, ends the connection and returns false. */
+  /** Counts frames that cause no useful work. If there are too many, fails the connection and returns false. */
   #tolerates(frames: number): boolean {
     this.#idleFrames += frames;
     if (this.#idleFrames > IDLE_FRAMES_MAX) this.fail(CODE.calm, "too many frames that ask for nothing");
@@ -571,7 +573,7 @@ export class Http2Connection implements StreamOwner {
     this.#owedBytes = 0;
   }
 
-  /** An error in a handler ends only its stream. */
+  /** An error in a handler aborts only its stream. */
   #guarded(stream: Http2Stream, call: () => void): void {
     try {
       call();
@@ -590,7 +592,7 @@ export class Http2Connection implements StreamOwner {
     this.#reply(frameOf(TYPE.reset, 0, id, code));
   }
 
-  /** Forgets a lost stream, and tells its handler. */
+  /** Removes an aborted stream, and notifies its handler. */
   #drop(stream: Http2Stream): void {
     this.#remove(stream);
     if (stream.isFinished) return;
@@ -598,7 +600,7 @@ export class Http2Connection implements StreamOwner {
     try {
       stream.onAbort();
     } catch {
-      // The stream has ended already.
+      // The stream is already closed.
     }
   }
 
@@ -623,7 +625,7 @@ export class Http2Connection implements StreamOwner {
     else this.#o.onOutput(false);
   }
 
-  /** Returns the frames to send now: all replies, and about `room` bytes of answers. */
+  /** Returns the frames to send now: all control frames, and about `room` bytes of responses. */
   output(room: number): readonly Uint8Array[] {
     // If the last `output` threw, the shared writer still has another connection's bytes.
     if (writer.length > 0) writer.take();
@@ -635,7 +637,7 @@ export class Http2Connection implements StreamOwner {
       this.#fresh.delete(stream);
       this.#put(stream, sent);
     }
-    // Long answers get one frame even if there is no room left. Otherwise new streams could keep them waiting for ever.
+    // Long responses get one frame even if there is no capacity left. Otherwise new streams could starve them.
     for (const stream of this.#long) {
       if (writer.length >= room + FRAME_BYTES_MAX || this.#window <= 0) break;
       this.#long.delete(stream);
@@ -647,7 +649,7 @@ export class Http2Connection implements StreamOwner {
     return chunks;
   }
 
-  /** Writes at most one frame of the stream's body. Then it is another stream's turn. */
+  /** Writes at most one frame of the stream's body. Then the next stream is served (round robin). */
   #put(stream: Http2Stream, sent: Http2Stream[]): void {
     const { id, head, trailers, isFinished } = stream;
     const size = Math.max(0, Math.min(stream.bufferedBytes, FRAME_BYTES_MAX, this.#windowOf(stream), this.#window));
@@ -678,7 +680,7 @@ export class Http2Connection implements StreamOwner {
     if (stream.hasNewRoom) sent.push(stream);
   }
 
-  /** The answer is complete. If the client is still sending its request, tell it to stop. */
+  /** The response is complete. If the client is still sending its request, tell it to stop. */
   #sent(stream: Http2Stream): void {
     if (!stream.isWhole) {
       this.#fates[(stream.id >> 1) % FATES] = FATE.cutByUs;
@@ -697,7 +699,9 @@ export class Http2Connection implements StreamOwner {
     else if (this.#silentBeats > SILENCE_BEATS) this.fail(CODE.none, "no answer to a ping");
   }
 
-  /** Accepts no more requests. The connection is over once the accepted ones are answered. */
+  /**
+   * Graceful shutdown: accepts no more requests. The connection is done once the accepted ones have their responses.
+   */
   close(): void {
     if (this.isOver || this.#isClosing) return;
     this.#reply(goAwayFrame(this.#lastId, CODE.none, "the member stops"));
@@ -705,11 +709,11 @@ export class Http2Connection implements StreamOwner {
     this.isOver = this.#streams.size === 0;
   }
 
-  /** Ends the connection at once, and tells the client why. */
+  /** Fails the connection immediately, and sends the reason to the client. */
   fail(code: number, reason: string): void {
     if (this.isOver) return;
     this.isOver = true;
-    // A client understands the reason only if it has got the first settings before.
+    // A client understands the reason only if it has received the first settings before.
     const first = this.#replies[0] === START ? [START] : [];
     this.#replies = [...first, goAwayFrame(this.#lastId, code, reason)];
     for (const stream of this.#streams.values()) this.#drop(stream);

@@ -1,4 +1,4 @@
-/** Frames of HTTP/2 as bytes (RFC 9113, sections 4 and 6). */
+/** HTTP/2 frame encoding (RFC 9113, sections 4 and 6). */
 import { put32 } from "../../base/bytes.ts";
 
 export const PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -39,7 +39,7 @@ export const CODE = {
   frameSize: 6,
   refusedStream: 7,
   compression: 9,
-  /** ENHANCE_YOUR_CALM: the other side asks for too much. */
+  /** ENHANCE_YOUR_CALM: the other side causes excessive load. */
   calm: 11,
 } as const;
 
@@ -82,16 +82,16 @@ export function goAwayFrame(lastId: number, code: number, reason: string): Uint8
 }
 
 export const SLAB_BYTES: number = 64 << 10;
-/** Pieces up to this size are copied into one buffer, the slab. That costs less than to send them separately. */
+/** Pieces up to this size are copied into one buffer, the slab. That is cheaper than sending them separately. */
 const COPY_BYTES_MAX = 4 << 10;
 
-/** Gathers frames to send. */
+/** Collects frames to send. */
 export class Http2FrameWriter {
   #slab = new Uint8Array(SLAB_BYTES);
   #from = 0;
   #at = 0;
   #chunks: Uint8Array[] = [];
-  /** Bytes gathered since `take`. */
+  /** The bytes collected since the last `take`. */
   length = 0;
 
   frame(length: number, type: number, flags: number, id: number): void {

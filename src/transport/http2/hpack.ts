@@ -1,8 +1,8 @@
-/** Header compression of HTTP/2 (RFC 7541). Malformed input throws `RangeError`. */
+/** HPACK, the header compression of HTTP/2 (RFC 7541). Malformed input throws `RangeError`. */
 import { toByteString } from "../../base/bytes.ts";
 import type { Headers } from "../http-exchange.ts";
 
-/** Headers that manage a connection of HTTP/1.1. HTTP/2 forbids them. */
+/** The connection-specific headers of HTTP/1.1. HTTP/2 forbids them. */
 export const OF_CONNECTION: ReadonlySet<string> = new Set([
   "connection",
   "keep-alive",
@@ -16,7 +16,7 @@ export interface HeaderField {
   readonly value: string;
   /** The size by which RFC 7541 counts the field in a table. */
   readonly size: number;
-  /** Whether HTTP/2 allows the name and the value. Stored, because a field in a table is used many times. */
+  /** Whether HTTP/2 allows the name and the value. Cached, because a field in a table is used many times. */
   readonly isValid: boolean;
   readonly hasValidName: boolean;
 }
@@ -54,7 +54,7 @@ const CODE_LENGTHS =
   "dnsssssssoussussssssssusssssssss6aacd68baa8b8666555666666678f6cad67777777777777777777777878djde6f56565666577666567655677777fbeds" +
   "kmkkmmmnmnnnnnonoomnonnnnlmnmnnomlkmmnnlnmmolmnnllmlnmnnkmmmnmmnqqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrqu";
 const END_OF_TEXT = 256;
-/** Made when it is first needed, because that takes milliseconds, and most programs never read HTTP/2. */
+/** Built lazily, because that takes milliseconds, and most applications never read HTTP/2. */
 let madeTree: Int16Array | undefined;
 
 /** The code as a binary tree: node `n` has its children at `2n` and `2n + 1`. A child is a node, or `~byte`. */
@@ -114,7 +114,7 @@ export class HpackDecoder {
   #at = 0;
   #end = 0;
 
-  /** If this throws, the connection must end, because the table may now differ from the sender's. */
+  /** If this throws, the connection must be closed, because the table may now differ from the sender's. */
   decode(bytes: Uint8Array, from: number, to: number): HeaderField[] {
     const fields: HeaderField[] = [];
     this.#bytes = bytes;
@@ -196,17 +196,17 @@ export class HpackDecoder {
   }
 }
 
-/** The place of the first field with each name in the static table. */
+/** The index of the first field with each name in the static table. */
 const NAME_PLACES = new Map(STATIC.map(({ name }, i): [string, number] => [name, i + 1]).reverse());
-/** The place of each status in the static table. */
+/** The index of each status in the static table. */
 const STATUS_PLACES = new Map(STATIC.flatMap(({ name, value }, i) => (name === ":status" ? [[value, i + 1]] : [])));
 
 export class HpackEncoder {
   #bytes = new Uint8Array(256);
   #at = 0;
   /**
-   * The fields in the other side's dynamic table, by name and value, each with its place in the order of entry. Only
-   * fields with these names are entered, and only while there is room. So no field is ever evicted.
+   * The fields in the other side's dynamic table, by name and value, each with its position in insertion order. Only
+   * fields with these names are inserted, and only while there is capacity. So no field is ever evicted.
    */
   readonly #sent: ReadonlyMap<string, Map<string, number>> = new Map([
     ["content-type", new Map()],
@@ -237,7 +237,7 @@ export class HpackEncoder {
       this.#integer(0x20, 5, this.#tableMax);
     }
     if (status !== undefined) this.#field(":status", String(status));
-    // Do not use `for ... in`: it would also give what the program has added to `Object.prototype`.
+    // Do not use `for ... in`: it would also yield what the application has added to `Object.prototype`.
     for (const name of Object.keys(headers)) if (!OF_CONNECTION.has(name)) this.#field(name, headers[name]!);
     return this.#bytes.subarray(0, this.#at);
   }

@@ -1,4 +1,4 @@
-/** The fields of a request (RFC 9113, section 8). */
+/** Parses and validates the header fields of an HTTP/2 request (RFC 9113, section 8). */
 import { type Headers, noHeaders } from "../http-exchange.ts";
 import { type HeaderField, OF_CONNECTION } from "./hpack.ts";
 

@@ -1,4 +1,4 @@
-/** One request and its answer over HTTP/2. */
+/** An HTTP/2 stream: one request and its response. */
 import { EMPTY } from "../../base/bytes.ts";
 import type { Headers, HttpExchange, HttpRequest } from "../http-exchange.ts";
 import type { MemoryAccount } from "../memory-budget.ts";
@@ -6,7 +6,7 @@ import { CODE } from "./frames.ts";
 
 /** The window for a request's body. Requests of the usual size fit into it. */
 export const STREAM_WINDOW_BYTES: number = 2 << 20;
-/** When this many bytes wait to be sent, the handler should pause until half of them have left. */
+/** The high-water mark: when this many bytes are queued, the handler should pause until half of them are sent. */
 const QUEUE_BYTES = 128 << 10;
 
 const ignore = (): void => {};
@@ -27,16 +27,16 @@ export class Http2Stream implements HttpExchange {
   readonly id: number;
   readonly request: HttpRequest;
   readonly #owner: StreamOwner;
-  /** The memory that the connection's account holds for this stream, besides its response. */
+  /** The memory charged to the connection's account for this stream, besides its response. */
   readonly cost: number;
-  /** The handler has ended the answer, or knows that the stream is lost. */
+  /** The handler has ended the response, or knows that the stream is aborted. */
   isFinished = false;
 
   /** The client has sent the whole request. */
   isWhole = false;
   /** Bytes that are still missing, by the request's `content-length`. */
   missingBytes: number | undefined;
-  /** Bytes that the client may still send. */
+  /** The receive window: bytes that the client may still send. */
   room: number = STREAM_WINDOW_BYTES;
   /** Bytes that the handler got and has not consumed yet. */
   heldBytes = 0;
@@ -54,7 +54,7 @@ export class Http2Stream implements HttpExchange {
   #hasResponded = false;
   #wasFull = false;
   #pieces: Uint8Array[] = [];
-  /** Pieces before this index were sent. `shift` would take time for each piece that waits. */
+  /** Pieces before this index were sent. `shift` would take time linear in the number of queued pieces. */
   #first = 0;
   readonly #pieceOverhead: number;
   /** Bytes of the first piece that were sent. */
@@ -120,7 +120,7 @@ export class Http2Stream implements HttpExchange {
     this.#owner.reset(this, CODE.internal);
   }
 
-  /** Removes waiting bytes, and passes them to `put`. */
+  /** Dequeues `bytes` bytes, and passes them to `put`. */
   take(bytes: number, put: (piece: Uint8Array) => void): void {
     this.bufferedBytes -= bytes;
     while (bytes > 0) {
@@ -143,7 +143,7 @@ export class Http2Stream implements HttpExchange {
     }
   }
 
-  /** Drops the bytes that wait. */
+  /** Drops the queued bytes. */
   discard(): void {
     this.take(this.bufferedBytes, ignore);
   }

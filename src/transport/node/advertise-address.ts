@@ -1,10 +1,13 @@
-/** For members that listen on every address of their machine: where to listen, and which address to advertise. */
+/**
+ * The advertise address of a member that listens on every address of its machine: where to listen, and which address to
+ * advertise.
+ */
 import { createSocket } from "node:dgram";
 import { isIPv4 } from "node:net";
 import { networkInterfaces } from "node:os";
 import { type Address, formatAddress, isLoopback, isUnspecified } from "../address.ts";
 
-/** Addresses for documentation. No machine has them, so the system would use its default route to them. */
+/** Addresses reserved for documentation. No machine has them, so the system would use its default route to them. */
 const ANYWHERE = { udp4: "192.0.2.1", udp6: "2001:db8::1" } as const;
 /** A link-local IPv6 address works only together with the name of an interface. */
 const LINK_LOCAL = /^(169\.254\.|fe[89ab])/;
@@ -17,8 +20,8 @@ function ownAddresses(): readonly string[] {
 const isOuter = (address: string): boolean => !isLoopback(address) && !LINK_LOCAL.test(address);
 
 /**
- * Where to listen for every address of the machine. With 0.0.0.0, nobody could reach a member on a machine with only
- * IPv6. With "::", it could not listen on a machine without IPv6.
+ * Where to listen for every address of the machine. With 0.0.0.0, a member on an IPv6-only machine would be
+ * unreachable. With "::", it could not listen on a machine without IPv6.
  */
 export function listeningHost(host: string): string {
   if (!isUnspecified(host)) return host;
@@ -40,10 +43,7 @@ export async function reachedAt({ host: given, port, secure }: Omit<Address, "pa
   return formatAddress([...routed, ...ownAddresses()].find(takes) ?? "127.0.0.1", port, secure);
 }
 
-/**
- * The address from which the system would send over its default route. Connecting a datagram socket chooses it, and
- * sends nothing.
- */
+/** The source address of the default route. Connecting a UDP socket selects it, and sends nothing. */
 function sourceTowards(type: "udp4" | "udp6"): Promise<string | undefined> {
   return new Promise((resolve) => {
     const socket = createSocket(type);

@@ -10,7 +10,7 @@ const clock = new NodeClock();
 
 const BYTES_MAX = 64 << 10;
 
-/** Fetches a short text. Rejects if there is no answer within `timeoutMs`, and for every status but 200. */
+/** Fetches a short text. Rejects if there is no response within `timeoutMs`, and for every status other than 200. */
 export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<string> {
   return new Promise((resolve, reject) => {
     const receive = (answer: IncomingMessage): void => {
@@ -32,7 +32,7 @@ export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): 
         : { createConnection: ({ host, port }) => tls.connect({ host: String(host), port: Number(port) }) }),
     };
     const request = url.startsWith("https:") ? secureGet(url, options, receive) : plainGet(url, options, receive);
-    // Node's own timeout begins again with each byte. This one limits the whole request.
+    // Node's own timeout restarts with each byte. This one limits the whole request.
     const timer = patience(clock, timeoutMs, () => request.destroy(new Error(`no answer within ${timeoutMs} ms`)));
     const forget = onceAborted(signal, () => request.destroy(new Error("given up")));
     request.on("close", () => {

@@ -4,7 +4,7 @@ import { setImmediate } from "../../platform/node/real-time.ts";
 import { type Headers, type HttpExchange, type HttpRequest, noHeaders } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 
-/** If this many received bytes are not consumed yet, the sender has to wait. */
+/** Backpressure: if this many received bytes are not consumed yet, the sender has to wait. */
 const WINDOW_BYTES = 1 << 20;
 
 /** The memory of an open request and its handler, besides the headers. */
@@ -55,8 +55,8 @@ export class Http1Exchange implements HttpExchange {
     // Without a listener, a lost connection would be an uncaught error.
     incoming.on("error", () => {});
     response.on("error", () => {});
-    // This event comes when no data has moved for a while. A watch may be idle for long, and its client may be too busy
-    // to read. So end the connection only if the response is over, or the caller has stopped within its request.
+    // This event fires when no data has moved for a while. A watch may be idle for long, and its client may be too busy
+    // to read. So close the connection only if the response is complete, or the caller has stalled within its request.
     response.on("timeout", (socket: Socket) => {
       if (this.#isOver || !incoming.complete) socket.destroy();
       else socket.setKeepAlive(true, socket.timeout).setTimeout(socket.timeout ?? 0);
@@ -89,8 +89,8 @@ export class Http1Exchange implements HttpExchange {
   respond(status: number, headers: Headers): void {
     if (this.#isOver) return;
     this.#response.writeHead(status, headers);
-    // If the first part of the body comes in this turn, the headers leave with it. Otherwise send them alone: the first
-    // part may take long.
+    // If the first part of the body comes in this event loop iteration, the headers are sent with it. Otherwise send
+    // them alone: the first part may take long.
     setImmediate(() => {
       if (!this.#isOver) this.#response.flushHeaders();
     });

@@ -1,4 +1,4 @@
-/** Node's own HTTP/2 client. Loaded when a client first connects to an etcd server. */
+/** The HTTP/2 client, built on `node:http2`. Loaded when a client first connects to an etcd server. */
 import {
   type ClientHttp2Session,
   type ClientHttp2Stream,
@@ -22,21 +22,21 @@ import { insecure, tlsFaultOf } from "./tls-failure.ts";
 
 const clock = new NodeClock();
 
-/** With a smaller window, the server would often have to wait during a large answer. */
+/** With a smaller window, the server would often have to wait during a large response. */
 const STREAM_BYTES = 1 << 20;
 /** The window of all streams together. It is so large that one slow reader does not hold up the other streams. */
 const CONNECTION_BYTES = 1 << 30;
-/** In megabytes. With Node's default of 10, connections with many calls under way would end. */
+/** In megabytes. With Node's default of 10, connections with many calls in flight would fail. */
 const MEMORY_MAX = 4_096;
 
 export interface Http2DialOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** How to connect with TLS. Default: trust Node's own authorities, and send no certificate. */
+  /** How to connect with TLS. Default: trust Node's own certificate authorities, and send no certificate. */
   readonly tls?: Tls | undefined;
 }
 
-/** Throws `BAD_CONFIG` if `url` is no address. Rejects with `UNAVAILABLE`, `TLS_FAILED` or `CANCELLED`. */
+/** Throws `BAD_CONFIG` if `url` is not an address. Rejects with `UNAVAILABLE`, `TLS_FAILED` or `CANCELLED`. */
 export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<HttpCaller> {
   const { host, port, secure } = parseAddress(url);
   const authority = `${secure ? "https" : "http"}://${host.includes(":") ? `[${host}]` : host}:${port}`;
@@ -77,13 +77,13 @@ export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOpti
     const timer = patience(clock, timeoutMs, () => failed(new Error(`no answer within ${timeoutMs} ms`)));
     const forget = onceAborted(signal, () => failed(new Error("given up")));
     session.on("error", failed);
-    // If the server refuses the client's certificate, Node.js reports that only on the socket.
+    // If the server rejects the client's certificate, Node.js reports that only on the socket.
     socket.on("error", failed);
     session.once("goaway", (code, _last, data) => failed(new Error(goodbye(code, data))));
     // Node.js reports no error if the server just closes the connection.
     session.once("close", () => failed(new Error("connection lost")));
-    // The settings show that the server speaks HTTP/2. A member that refuses the client sends its reason right after
-    // them, so wait for one more turn.
+    // The settings show that the server speaks HTTP/2. A member that rejects the client sends its reason right after
+    // them, so wait for one more event loop iteration.
     session.once("remoteSettings", () =>
       clock.defer(() => {
         if (isSettled) return;
@@ -161,7 +161,7 @@ class Http2Call implements HttpCall {
     });
     stream.on("trailers", (trailers) => {
       this.#trailers = trailers;
-      // Node.js emits "end" only some turns later. If all data was read, do not wait for that.
+      // Node.js emits "end" only a few event loop iterations later. If all data was read, do not wait for that.
       if (stream.readableLength === 0 && !stream.isPaused()) this.#end();
     });
     stream.on("end", () => this.#end());

@@ -6,14 +6,14 @@ import { CODE, SLAB_BYTES } from "../http2/frames.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 
-/** The most bytes in one write. That is enough for a fast line, and does not delay new events for long. */
+/** The maximum bytes in one write. That is enough for a fast link, and does not delay new events for long. */
 const SOCKET_BYTES = 256 << 10;
 
-/** After this much silence, the operating system checks whether the client's machine is still there. */
+/** TCP keep-alive: after this much silence, the operating system checks whether the client's machine is still there. */
 const KEEP_ALIVE_MS = 10_000;
 
 const LAST_BEATS = 10;
-/** In beats (seconds): how long a refused client has to send its first request. */
+/** How long a rejected client has to send its first request, in ticks (seconds). */
 const REQUEST_BEATS = 2;
 
 export class Http2Socket {
@@ -28,7 +28,7 @@ export class Http2Socket {
   readonly #guarded: (work: () => void) => void;
   readonly #flushLater = (): void => this.#guarded(() => this.#flush());
 
-  /** `guarded` runs a function, and ends the socket if it throws. */
+  /** `guarded` runs a function, and destroys the socket if it throws. */
   constructor(
     socket: Socket,
     remote: string,
@@ -66,17 +66,19 @@ export class Http2Socket {
     if (this.#socket.writableLength === 0) this.#unsent.set(0);
     if (this.#refusal !== undefined && ++this.#lastBeats === REQUEST_BEATS) this.refuse(this.#refusal);
     else if (!this.#hasEnded) this.#connection.beat();
-    // The last answers may take a while to leave.
+    // The last responses may take a while to be sent.
     else if (this.#socket.writableFinished || ++this.#lastBeats > LAST_BEATS) this.#socket.destroy();
   }
 
-  /** Answers the requests under way, and accepts no new ones. */
+  /** Graceful shutdown: completes the requests in flight, and accepts no new ones. */
   close(): void {
     this.#connection.close();
     this.#schedule(true);
   }
 
-  /** Like `refuse`, but leaves time for a request, because gRPC clients show a reason only as the answer to a call. */
+  /**
+   * Like `refuse`, but leaves time for a request, because gRPC clients show a reason only as the response to a call.
+   */
   refuseSoon(reason: string): void {
     this.#refusal = reason;
   }
@@ -85,7 +87,7 @@ export class Http2Socket {
     this.#connection.fail(CODE.calm, reason);
   }
 
-  /** The client gets the reason if the socket has room for it. */
+  /** The client gets the reason if the socket's buffer has space for it. */
   destroy(reason: string): void {
     this.refuse(reason);
     this.#flush();
@@ -93,8 +95,8 @@ export class Http2Socket {
   }
 
   /**
-   * All answers of one turn leave in one write. With `isAll`, no request waits for an answer, so the write begins
-   * sooner.
+   * All responses of one event loop iteration are sent in one write. With `isAll`, no request is waiting for a
+   * response, so the write starts sooner.
    */
   #schedule(isAll: boolean): void {
     if (isAll ? this.#scheduled === "soon" : this.#scheduled !== "no") return;
@@ -113,7 +115,7 @@ export class Http2Socket {
       if (chunks.length > 1) socket.cork();
       for (const chunk of chunks) socket.write(chunk);
       if (chunks.length > 1) socket.uncork();
-      // Each write that waits may keep a slab in memory.
+      // Each buffered write may retain a slab.
       this.#unsent.wrote(before, socket.writableLength, this.#account.isUnauthenticated ? SLAB_BYTES : undefined);
     }
     if (!this.#connection.isOver) return;

@@ -1,6 +1,6 @@
 /**
- * Looks up host names for outgoing connections. If the first name server is dead, a look-up takes 5 seconds or more, but
- * an attempt to connect ends earlier. So the next attempt waits for the same look-up, or gets its late answer.
+ * DNS lookups for outgoing connections. If the first name server is down, a lookup takes 5 seconds or more, but a
+ * connection attempt times out earlier. So the next attempt waits for the same lookup, or gets its late result.
  */
 import { lookup as ask, type LookupAddress } from "node:dns";
 import type { LookupFunction } from "node:net";
@@ -17,7 +17,7 @@ export const lookup: LookupFunction = (host, { all, ...options }, callback) => {
   if (found === undefined || found.endsAt <= begunAt) {
     const answer = new Promise<LookupResult>((resolve) =>
       ask(host, { ...options, all: true }, (...result) => {
-        // The answer counts for as long as it took. So a quick answer is never old.
+        // A result is cached for as long as the lookup took. So a quick result is never stale.
         known.get(question)!.endsAt = 2 * now() - begunAt;
         resolve(result);
       }),

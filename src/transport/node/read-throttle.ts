@@ -1,7 +1,7 @@
 /**
- * Reads from unauthenticated sockets in small pieces, in turn, and for at most a quarter of the time. Otherwise Node.js
- * would handle up to 2 MiB from each socket in one turn of the event loop. Addresses take turns, so that a flood over
- * many sockets does not delay the logins of other machines.
+ * Throttles unauthenticated sockets: reads them in small pieces, round robin, and for at most a quarter of the time.
+ * Otherwise Node.js would handle up to 2 MiB from each socket in one iteration of the event loop. The round robin is by
+ * address, so that a flood over many sockets does not delay the authentication of other machines.
  */
 import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -10,7 +10,10 @@ const PIECE_BYTES = 2_048;
 /** After this many milliseconds of work, the throttle rests, so that its work stays within its share of the time. */
 const SLICE_MS = 2;
 const TIME_SHARE = 0.25;
-/** Until a socket has sent this much, it does not queue behind floods. That is enough for a login or a health check. */
+/**
+ * Until a socket has sent this much, it does not queue behind floods. That is enough for authentication or a health
+ * check.
+ */
 const SHORT_BYTES = 4_096;
 
 /** Node's HTTP server sets `_paused` while pipelined responses are not read. It throws if it gets more data then. */
@@ -31,7 +34,7 @@ interface Throttled {
   readBytes: number;
 }
 
-/** The sockets of one address that have data. The two queues take turns. */
+/** The sockets of one address that have data. The two queues alternate. */
 interface Queues {
   readonly short: Set<Throttled>;
   readonly long: Set<Throttled>;
@@ -43,7 +46,7 @@ export class ReadThrottle {
   readonly #isExempt: (socket: Source) => boolean;
   readonly #restFactor: number;
   readonly #sockets = new Map<Source, Throttled>();
-  /** By address, in the order of their turns. */
+  /** By address, in round-robin order. */
   readonly #queues = new Map<string, Queues>();
   #workedMs = 0;
   #isScheduled = false;
@@ -56,7 +59,7 @@ export class ReadThrottle {
     this.#isExempt = isExempt;
   }
 
-  /** While a stream has a listener for "readable", it emits "data" only when somebody calls `read`. */
+  /** While a stream has a listener for "readable", it emits "data" only when `read` is called. */
   add(socket: Source, address: string, consumer?: Consumer): void {
     if (this.#sockets.has(socket)) return;
     const throttled: Throttled = {

@@ -1,6 +1,6 @@
 /**
- * TLS for a member's ports and for outgoing connections. Only programs with certificates load this file. Certificates
- * are read again when their files change.
+ * TLS and mutual TLS, for a member's ports and for outgoing connections. Only applications with certificates load this
+ * file. Certificates are reloaded when their files change.
  */
 
 import { constants, X509Certificate } from "node:crypto";
@@ -40,18 +40,18 @@ export interface TlsFiles {
   /** The certificate, then the intermediate ones. */
   readonly certFile?: string | undefined;
   readonly keyFile?: string | undefined;
-  /** The authorities that may sign the other side's certificate. Default: the system's. */
+  /** The certificate authorities (CAs) that may sign the other side's certificate. Default: the system's. */
   readonly trustedCaFile?: string | undefined;
 }
 
 interface LoadedCertificates {
   readonly pem: { readonly cert?: string; readonly key?: string; readonly ca?: string };
   readonly context: SecureContext;
-  /** Milliseconds since 1970. Undefined without a certificate. */
+  /** Unix time in milliseconds. Undefined without a certificate. */
   readonly expiresAt: number | undefined;
 }
 
-/** Certificates from files. When the files change, they are read again. */
+/** Certificates from files. They are reloaded when the files change. */
 export class CertificateFiles {
   readonly #files: TlsFiles;
   readonly #log: Logger;
@@ -69,15 +69,15 @@ export class CertificateFiles {
   }
 
   /**
-   * The newest certificates that can be used. While somebody replaces the files, certificate and key may not match for
-   * a moment. Then the earlier ones stay in use.
+   * The newest usable certificates. While the files are being replaced, certificate and key may not match for a moment.
+   * Then the previous ones stay in use.
    */
   get current(): LoadedCertificates {
     try {
       const stamp = this.#stampNow();
       if (stamp === this.#stamp) return this.#loaded;
       this.#loaded = this.#load();
-      // Remember the files only now that they were read. After a failure, the next call tries the same files again.
+      // Record the stamp only after a successful load. After a failure, the next call retries the same files.
       this.#stamp = stamp;
       this.#fault = undefined;
       this.#log.info({ file: this.#files.certFile ?? this.#files.trustedCaFile }, "certificates were read again");
@@ -100,7 +100,7 @@ export class CertificateFiles {
       const ends = (pem.cert?.match(PEM) ?? []).map((each) => Date.parse(new X509Certificate(each).validTo));
       const expiresAt = ends.length === 0 ? undefined : Math.min(...ends);
       // Check `trustedCaFile` here. OpenSSL would accept a file without certificates, and then trust nobody. It would
-      // also accept half a file.
+      // also accept a truncated file.
       const authorities = pem.ca?.match(PEM)?.length ?? 0;
       if (pem.ca !== undefined && authorities === 0) throw new Error(`no certificate in ${trustedCaFile}`);
       if (authorities < (pem.ca?.match(PEM_START)?.length ?? 0))
@@ -130,8 +130,8 @@ export class CertificateFiles {
 
 function read(file: string): string {
   try {
-    // OpenSSL skips a certificate that does not begin a line: after a byte order mark, or in a bundle of two files of
-    // which the first has no line break at its end.
+    // OpenSSL skips a certificate that does not start a line: after a byte order mark, or in a bundle of two files
+    // where the first has no final line break.
     return readText(file).replaceAll("-----BEGIN ", "\n$&");
   } catch (error) {
     throw badConfig(`cannot read ${file}: ${textOf(error)}`, error);
@@ -141,7 +141,7 @@ function read(file: string): string {
 /** The TLS rules of a port. */
 export interface TlsRules {
   readonly credentials: CertificateFiles;
-  /** Whether callers need a certificate of a trusted authority. */
+  /** Mutual TLS: whether callers need a certificate from a trusted CA. */
   readonly asksCertificates: boolean;
 }
 
@@ -152,7 +152,9 @@ export class TlsAcceptor {
   readonly #forMembers: boolean;
   readonly #server: Server;
   readonly #handshakeMs: number;
-  /** Handshakes under way, by both addresses, because Node.js does not tell the plain socket of a TLS socket. */
+  /**
+   * Handshakes in progress, keyed by both addresses, because Node.js does not expose the plain socket of a TLS socket.
+   */
   readonly #waiting = new Map<string, TlsHandshake>();
   #used: LoadedCertificates;
 
@@ -196,15 +198,15 @@ export class TlsAcceptor {
     }
     // If the same addresses come again, the earlier socket is gone.
     this.#waiting.get(addresses)?.plain.destroy();
-    // Node's own timeout begins again with each byte, and does not close the socket.
+    // Node's own timeout restarts with each byte, and does not close the socket.
     const timer = patience(clock, this.#handshakeMs, () => {
       this.#take(plain)?.(undefined, "the TLS handshake was not finished in time");
       plain.destroy();
     });
     const handshake = { plain, opened, timer };
     this.#waiting.set(addresses, handshake);
-    // A client of quorate that does not trust the certificate just closes the socket. The listener's own handler of
-    // "close" forgets the socket, so this handler must run first.
+    // A quorate client that does not trust the certificate just closes the socket. The listener's own "close" handler
+    // forgets the socket, so this handler must run first.
     plain.prependOnceListener("close", () => {
       timer.cancel();
       if (this.#waiting.get(addresses) !== handshake) return;
@@ -265,10 +267,10 @@ const CERTIFICATE_FAULTS: Readonly<Record<string, string>> = {
   INVALID_PURPOSE: "the certificate is not for clients (extended key usage)",
 };
 
-/** The alerts of clients that refuse a certificate. */
+/** The TLS alerts of clients that reject a certificate. */
 const DISTRUST = /alert (unknown ca|bad certificate|certificate unknown|certificate expired|unsupported certificate)$/;
 
-/** Describes the error, without the places in OpenSSL's source. */
+/** Describes the error, without the locations in OpenSSL's source. */
 function reasonOf(error: Error): string {
   const reason = "reason" in error && typeof error.reason === "string" ? error.reason : error.message;
   if (DISTRUST.test(reason)) return `the other side does not trust this certificate (${reason})`;
@@ -289,11 +291,11 @@ export interface TlsOptions {
   readonly clients?: TlsRules | undefined;
   /** The rules of the port for members. Absent: the port has no TLS. */
   readonly members?: TlsRules | undefined;
-  /** This program's certificate and the authorities that it trusts, for outgoing connections. */
+  /** This process's certificate and the CAs that it trusts, for outgoing connections. */
   readonly dialling: CertificateFiles;
   /** Default true. With false, outgoing connections accept any certificate. */
   readonly verifies?: boolean;
-  /** How long a handshake at a port may take. Default 10 s. */
+  /** The timeout for a handshake at a port. Default 10 s. */
   readonly handshakeMs?: number | undefined;
 }
 

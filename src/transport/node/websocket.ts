@@ -1,4 +1,6 @@
-/** The network over WebSockets: binary frames, never compressed. The same port also answers HTTP/1.1 and HTTP/2. */
+/**
+ * The WebSocket network for Node.js: binary frames, never compressed. The same port also serves HTTP/1.1 and HTTP/2.
+ */
 
 import {
   createServer as createHttpServer,
@@ -50,22 +52,22 @@ import { insecure, tlsFaultOf } from "./tls-failure.ts";
 const clock = new NodeClock();
 const ignore = (): void => {};
 
-/** How long the other side may take to answer a close. */
+/** How long the other side may take to respond to a close frame. */
 const CLOSE_MS = 1_000;
-/** The most sockets at one listener, far more than any cluster needs. */
+/** The maximum number of sockets per listener, far more than any cluster needs. */
 const SOCKETS_MAX = 10_000;
 const UNAUTHENTICATED_MAX = 1_024;
-/** The most HTTP/1.1 requests of one connection that wait for their responses. */
+/** The maximum number of pipelined HTTP/1.1 requests per connection. */
 const PIPELINED_MAX = 128;
-/** TLS handshakes that begin in one turn of the event loop. Each takes about a millisecond. */
+/** How many TLS handshakes start per event loop iteration. Each takes about a millisecond. */
 const HANDSHAKES_PER_TURN = 4;
 /** The share of the time for TLS with unauthenticated callers. It is large, because all clients connect after a restart. */
 const TLS_TIME_SHARE = 0.5;
-/** The most WebSocket pings of an unauthenticated connection in a second. Each pong costs a system call. */
+/** The maximum number of WebSocket pings per second on an unauthenticated connection. Each pong costs a system call. */
 const PINGS_MAX = 16;
-/** The memory of a received chunk that waits in the library, besides its own bytes. */
+/** The memory overhead of a received chunk that is buffered in the library. */
 const CHUNK_OVERHEAD = 256;
-/** How long a request may take to arrive, and how long the caller may stop reading its answer. */
+/** How long a request may take to arrive, and how long the caller may stop reading its response. */
 const REQUEST_MS = 10_000;
 const LOOK_MS = 1_000;
 /** How long an HTTP/1.1 connection may be idle. */
@@ -74,17 +76,19 @@ const KEEP_MS = 75_000;
 const HTTP2_START = "PRI";
 /** The first byte of a TLS handshake, and of no text. */
 const TLS_START = 0x16;
-/** If there is no room for a new socket, the sockets that have been in `#strangers` for this long are closed. */
+/** If there is no capacity for a new socket, the sockets that have been in `#strangers` for this long are closed. */
 const STRANGER_MS = 1_000;
-/** If there is no room, this many new sockets may stay, so that a refusal over WebSocket or HTTP/2 can say why. */
+/**
+ * At capacity, this many new sockets may stay open, so that a rejection over WebSocket or HTTP/2 can give the reason.
+ */
 const SURPLUS_MAX = 16;
 /**
- * Frames up to this length go to the socket in one piece, without the library. The library writes its own frames at
- * once too, so the order stays. Bun replaces the library by one that does not use the socket.
+ * Frames up to this length are written to the socket in one piece, bypassing the library. The library writes its own
+ * frames immediately too, so the order is preserved. Bun replaces the library by one that does not use the socket.
  */
 const SHORT_FRAME_BYTES = "bun" in process.versions ? -1 : 4_000;
 const NORMAL = 1_000;
-/** A header of a refused handshake: the code of the error. */
+/** A header of a rejected handshake, with the error code. */
 const REFUSAL = "quorate-refusal";
 /** Another header, with the reason for `TLS_FAILED`. */
 const REASON = "quorate-reason";
@@ -97,10 +101,10 @@ const ADVERTISE =
 const UNAUTHENTICATED = "16";
 const REFUSALS = {
   [NO_ROOM]: "has no room for another connection",
-  // Quorate's clients send no `Origin`, so a proxy on the way has added it.
+  // Quorate's clients send no `Origin`, so a proxy in between has added it.
   [FOREIGN]: "does not allow the origin of this request",
 } as const;
-/** Load balancers ask for these paths under any host name. The answers have no figures. */
+/** Load balancers request these paths under any host name. The responses contain no metrics. */
 const HARMLESS = /^\/(health|livez|readyz|version)\b/;
 const UNSUPPORTED = 1_003;
 const TEXT = "text/plain; charset=utf-8";
@@ -117,11 +121,11 @@ const CLOSE_TEXTS: Readonly<Record<number, string>> = {
 };
 
 export interface WebSocketNetworkOptions {
-  /** The most bytes that may wait in one connection. Default `BACKLOG_BYTES_MAX`. */
+  /** The maximum bytes that may be queued in one connection. Default `BACKLOG_BYTES_MAX`. */
   readonly backlogBytes?: number;
-  /** Default: this network cannot listen with TLS, and trusts the system's authorities when it dials. */
+  /** Default: this network cannot listen with TLS, and trusts the system's certificate authorities when it dials. */
   readonly tls?: Tls | undefined;
-  /** Logs why connections were refused. Default: no log. */
+  /** Logs why connections were rejected. Default: no log. */
   readonly log?: Logger | undefined;
 }
 
@@ -160,7 +164,7 @@ export class WebSocketNetwork implements Network {
     return new Promise((resolve, reject) => {
       const socket = new WebSocket(target, options);
       let failure: string | undefined;
-      // The library's own timeout begins again with each byte. This one limits the whole attempt.
+      // The library's own timeout restarts with each byte. This one limits the whole attempt.
       const timer = patience(clock, timeoutMs, () => {
         failure = `no answer within ${timeoutMs} ms`;
         socket.terminate();
@@ -206,7 +210,7 @@ export class WebSocketNetwork implements Network {
       });
       socket.once("open", () => {
         settled();
-        // Frames may come right after the answer. They wait until the caller has set its handlers.
+        // Frames may arrive right after the upgrade response. They wait until the caller has set its handlers.
         socket.pause();
         clock.defer(() => socket.resume());
         resolve(new WebSocketConnection(socket, stream, url, this.#backlogBytes));
@@ -258,7 +262,7 @@ class WebSocketConnection implements Connection {
     if (account !== undefined) this.#charge(account);
   }
 
-  /** Charges the message that is arriving, and the bytes that wait to be sent. Responds to pings. */
+  /** Charges the message that is arriving, and the bytes queued for sending. Responds to pings. */
   #charge(account: MemoryAccount): void {
     const unsent = new BufferGauge(account);
     this.#unsent = unsent;
@@ -315,7 +319,7 @@ class WebSocketConnection implements Connection {
     this.#close(NORMAL, reason);
   }
 
-  /** Closes at once, and drops the bytes that wait. */
+  /** Closes immediately, and drops the queued bytes. */
   destroy(reason: string): void {
     this.close(reason);
     this.#socket.terminate();
@@ -357,7 +361,7 @@ class WebSocketListener implements Listener {
   readonly #acceptor: TlsAcceptor | undefined;
   readonly #refusals: RefusalLog;
   /**
-   * Accepts the sockets, and looks at their first bytes. On Bun, an HTTP server that listens itself would answer TLS
+   * Accepts the sockets, and sniffs their first bytes. On Bun, an HTTP server that listens itself would respond to TLS
    * handshakes in plain text.
    */
   readonly #server: Server;
@@ -366,14 +370,14 @@ class WebSocketListener implements Listener {
   readonly #upgrader: WebSocketServer;
   /** Every socket, with its connection if it speaks WebSocket or HTTP/2. */
   readonly #sockets = new Map<Duplex, WebSocketConnection | Http2Socket | undefined>();
-  /** Sockets with their unanswered requests over HTTP/1.1. */
+  /** Sockets with their HTTP/1.1 requests in flight. */
   readonly #answering = new Map<Duplex, Set<Http1Exchange>>();
   readonly #budget: MemoryBudget;
   readonly #accounts = new Map<object, MemoryAccount>();
-  /** Sockets that have not logged in, while authentication is enabled. */
+  /** Sockets that have not authenticated, while authentication is enabled. */
   readonly #unauthenticated = new AddressQueue<Duplex>();
   readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex));
-  /** For HTTP/2 connections that are refused, but may still send a request to hear the reason. */
+  /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
   readonly #refusedThrottle = new ReadThrottle(clock, () => false);
   /** Sockets whose protocol is known. Only these can be throttled. */
   readonly #speaking = new Set<Socket>();
@@ -393,11 +397,14 @@ class WebSocketListener implements Listener {
     },
     TLS_TIME_SHARE,
   );
-  /** Sockets without `trust()` and without a request under way, oldest first. The value is the time since when. */
+  /**
+   * Untrusted sockets: those without `trust()` and without a request in flight, oldest first. The value is the time at
+   * which each was added.
+   */
   readonly #strangers = new Map<Duplex, number>();
   /** The same sockets, if there is a `maxStrangers`. */
   readonly #strangersByAddress = new AddressQueue<Duplex>();
-  /** Sockets that came when there was no room. */
+  /** Sockets that arrived when the listener was at capacity. */
   readonly #surplus = new Set<Duplex>();
   #beat: Timer | undefined;
   url: string = "";
@@ -444,7 +451,7 @@ class WebSocketListener implements Listener {
     this.#http.on("checkExpectation", (request, response) =>
       this.#guarded(request.socket, () => this.#answer(request, response, textAnswer(417, "unknown expectation\n"))),
     );
-    // Also ends a socket whose answer nobody reads.
+    // Also closes a socket whose response is not being read.
     this.#http.timeout = REQUEST_MS;
     this.#http.on("upgrade", (request, socket, head) =>
       this.#guarded(request.socket, () => this.#upgrade(request, socket, head)),
@@ -468,16 +475,16 @@ class WebSocketListener implements Listener {
       // connection.
       server.listen({ host: listeningHost(host), port, exclusive: true }, () => {
         server.removeAllListeners("error");
-        // Go on if the system cannot accept one connection, for example because no file descriptor is free.
+        // Continue if the system cannot accept one connection, for example because no file descriptor is free.
         server.on("error", () => {});
         resolve();
       });
     });
-    // On this event, Node.js begins to check for requests that take too long to arrive.
+    // On this event, Node.js starts to check for requests that take too long to arrive.
     this.#http.emit("listening");
     this.#beat = clock.every(LOOK_MS, () => {
       for (const connection of this.#sockets.values()) connection?.beat();
-      // Somebody may have enabled or disabled authentication.
+      // Authentication may have been enabled or disabled.
       for (const socket of this.#speaking) this.#restrict(socket);
     });
     const bound = server.address();
@@ -531,10 +538,12 @@ class WebSocketListener implements Listener {
     this.#strangersByAddress.delete(socket);
   }
 
-  /** Whether the limits for unauthenticated connections do not apply. If so, the socket no longer counts as one. */
+  /**
+   * Whether the socket is exempt from the limits for unauthenticated connections. If so, it no longer counts as one.
+   */
   #isExempt(socket: Duplex): boolean {
     if (this.#accounts.get(socket)?.isUnauthenticated === true) return false;
-    // The peer port has no logins. There, a socket is unauthenticated until it has passed the handshake of members.
+    // The peer port has no users. There, a socket is unauthenticated until it has passed the peer handshake.
     if (this.#options.isForPeers === true && this.#strangers.has(socket)) return false;
     this.#unauthenticated.delete(socket);
     return true;
@@ -556,17 +565,17 @@ class WebSocketListener implements Listener {
     this.#register(socket);
     const { maxStrangers = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, sparesDescriptors = 0 } = this.#options;
     if (this.#strangers.size > maxStrangers) this.#drop(this.#strangersByAddress.victim ?? socket);
-    // Most file descriptors are for clients that have logged in.
+    // Most file descriptors are reserved for authenticated clients.
     if (this.#unauthenticated.size > Math.min(maxUnauthenticated, descriptorLimit() / 4)) {
       const victim = this.#unauthenticated.victim ?? socket;
       if (!this.#isExempt(victim)) this.#drop(victim);
     }
     if (!this.#sockets.has(socket)) return;
-    // A new socket gets the lowest free descriptor. If that is a spared descriptor, there is no room.
+    // A new socket gets the lowest free descriptor. If that is a reserved one, the listener is at capacity.
     const number = descriptorOf(socket) ?? 0;
     const { maxSockets = SOCKETS_MAX } = this.#options;
     if (this.#sockets.size <= maxSockets && number < descriptorLimit() - sparesDescriptors) return;
-    // Make room for the next attempt.
+    // Free some capacity for the next attempt.
     for (const [stranger, since] of this.#strangers) {
       if (clock.now() - since < STRANGER_MS) break;
       this.#drop(stranger);
@@ -575,10 +584,10 @@ class WebSocketListener implements Listener {
     else this.#drop(socket);
   }
 
-  /** Closes a socket because there is no room, and tells the other side. The descriptor is free when this returns. */
+  /** Closes a socket for lack of capacity, and notifies the other side. The descriptor is free when this returns. */
   #drop(socket: Duplex): void {
     const connection = this.#sockets.get(socket);
-    // During its TLS handshake, a client cannot read the refusal, and would report that the port speaks no TLS.
+    // During its TLS handshake, a client cannot read the rejection, and would report that the port speaks no TLS.
     const isUnderstood = this.#acceptor === undefined || "encrypted" in socket;
     if (connection === undefined && isUnderstood) refuseFull(socket);
     else connection?.destroy(`${NO_ROOM}: no room for another connection`);
@@ -602,7 +611,7 @@ class WebSocketListener implements Listener {
     for (const exchange of exchanges) exchange.closed();
   }
 
-  /** If `work` throws, only this connection ends. */
+  /** If `work` throws, only this connection is closed. */
   #guarded(socket: Socket, work: () => void): void {
     try {
       work();
@@ -621,7 +630,7 @@ class WebSocketListener implements Listener {
     this.#restrict(socket);
   }
 
-  /** Anybody can ask for a handshake, and thousands in one turn would block the event loop for seconds. */
+  /** Any client can start a handshake, and thousands in one iteration would block the event loop for seconds. */
   #queueHandshake(acceptor: TlsAcceptor, plain: Socket): void {
     this.#handshakes.add(plain);
     this.#beginHandshakes(acceptor);
@@ -666,13 +675,13 @@ class WebSocketListener implements Listener {
           else this.#refuse(socket, protocol, refusal);
         });
       } else if (refusal !== undefined && this.#closed === undefined && this.#sockets.has(plain)) {
-        // Log this only if the other side ended the socket.
+        // Log this only if the other side closed the socket.
         this.#refusals.note(remote, new StoreError(INSECURE, { message: refusal }), "the other side");
       }
     });
   }
 
-  /** Tells the other side the reason, in the protocol that it speaks. */
+  /** Rejects the socket, and sends the reason in the protocol that the other side speaks. */
   #refuse(socket: Socket, protocol: Protocol, reason: string): void {
     this.#refusals.note(remoteOf(socket), new StoreError(INSECURE, { message: reason }), "this side");
     if (protocol === "http2") this.#serveHttp2(socket, reason);
@@ -709,7 +718,7 @@ class WebSocketListener implements Listener {
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    // A connection may offer an upgrade with each request, and must not collect a listener for each.
+    // A connection may offer an upgrade with each request, and must not accumulate a listener for each.
     socket.off("error", ignore).on("error", ignore);
     // Node.js has given up the socket, but would still write the earlier responses to it. They must not meet a new owner.
     if (this.#answering.has(socket)) {
@@ -757,7 +766,7 @@ class WebSocketListener implements Listener {
     });
   }
 
-  /** Some clients (Java's) offer HTTP/2 with their first request. Answer them over HTTP/1.1. */
+  /** Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1. */
   #answerPlainly({ method, url, rawHeaders }: IncomingMessage, socket: Duplex, head: Buffer): void {
     let text = `${method} ${url} HTTP/1.1\r\n`;
     for (let i = 0; i < rawHeaders.length; i += 2) {
@@ -768,7 +777,7 @@ class WebSocketListener implements Listener {
     this.#http.emit("connection", socket);
   }
 
-  /** Limits the bytes that a stranger may send. The library itself would keep a whole frame in memory. */
+  /** Limits the bytes that an untrusted client may send. The library itself would buffer a whole frame. */
   #bound(connection: WebSocketConnection, socket: Duplex): void {
     const { untrustedBytes = Number.POSITIVE_INFINITY } = this.#options;
     let received = 0;
@@ -793,7 +802,8 @@ class WebSocketListener implements Listener {
     }
     const exchange = new Http1Exchange(request, response, account, remoteOf(socket), certificateNameOf(socket));
     this.#answering.set(socket, exchanges.add(exchange));
-    // Until its request has arrived completely, the caller counts as a stranger. Where no request is served, it stays one.
+    // Until its request has arrived completely, the caller counts as untrusted. On a port that serves no requests, it
+    // stays untrusted.
     if (this.#options.onRequest !== undefined) request.once("end", () => this.#deleteStranger(socket));
     response.once("close", () => {
       exchanges.delete(exchange);
@@ -807,7 +817,7 @@ class WebSocketListener implements Listener {
     else this.#serve(exchange);
   }
 
-  /** Returns false if the request was refused, because a foreign web page may have sent it. */
+  /** Returns false if the request was rejected, because a foreign web page may have sent it. */
   #serve(exchange: HttpExchange): boolean {
     const { remote, headers } = exchange.request;
     const { origin, host } = headers;
@@ -850,10 +860,10 @@ class WebSocketListener implements Listener {
 
   /**
    * A web page may point its own host name at this member and read from it (DNS rebinding). So the `Host` header of a
-   * read without TLS must name the member. Programs may leave the header out, but browsers always send it.
+   * read without TLS must name the member. Applications may omit the header, but browsers always send it.
    *
    * Other requests need no such check. With a write, the browser sends the page's `Origin`. Under TLS, the browser
-   * refuses the member's certificate, because it does not name the page's host. Browsers use HTTP/2 only with TLS.
+   * rejects the member's certificate, because it does not name the page's host. Browsers use HTTP/2 only with TLS.
    */
   #isOurName({ version, method, path, headers }: HttpExchange["request"]): boolean {
     const isRead = method === "GET" || method === "HEAD";
@@ -870,7 +880,7 @@ function asksForWebSocket({ headers }: IncomingMessage): boolean {
 
 type Protocol = "http1" | "http2" | "tls";
 
-/** Tells the protocol from the first bytes, and puts these back. */
+/** Detects the protocol from the first bytes, and puts them back. */
 function firstBytes(socket: Socket, onKnown: (protocol: Protocol) => void): void {
   let head: Buffer = Buffer.alloc(0);
   const end = (): void => void socket.destroy();
@@ -896,7 +906,7 @@ function remoteOf({ remoteAddress = "", remotePort = 0 }: Socket): string {
 /** All outgoing sockets read into this buffer. The bytes are copied before the next read. */
 const received = Buffer.allocUnsafe(64 << 10);
 
-/** By default Node.js allocates 64 KiB for each read, which for short answers costs more than reading them. */
+/** By default Node.js allocates 64 KiB for each read, which for short responses costs more than reading them. */
 function connectReading(options: TcpNetConnectOpts): Socket {
   const socket: Socket = createConnection({
     ...options,
