@@ -1,7 +1,7 @@
 /// <reference types="node" preserve="true" />
 /**
- * quorate's public API. `npm run docs:api` generates a page of docs/reference/api from each section. A section's
- * heading names its guide.
+ * quorate's public API. Each section is a topic of the API reference (`npm run docs`), and its heading
+ * names its guide.
  *
  * `preserve` keeps the first line in the declarations, because recent compilers load Node's types only if a file or an
  * option references them.

@@ -181,9 +181,7 @@ test("restarts keep a key with a ttl alive, and the reference of `ttl` says so",
     await stage.ready();
   }
   expect(await stage.settle(client.getText("code"))).toBe("4711");
-  expect(readFileSync("docs/reference/api/keys.md", "utf8")).toMatch(
-    /never expires if restarts\s+come more often than its TTL/,
-  );
+  expect(readFileSync("src/client/kv.ts", "utf8")).toMatch(/never expires if restarts are more frequent than its TTL/);
   await stage.world.runFor(9_000);
   expect(await stage.settle(client.getText("code"))).toBeUndefined();
 });

@@ -107,20 +107,4 @@ describe("what the package declares", () => {
     expect(files.filter((_, i) => declared[i]!.includes("@internal"))).toEqual([]);
     expect(declared.join("")).not.toMatch(/\bisReleased\b/);
   });
-
-  it("is in the API reference, member by member", () => {
-    const pages = readdirSync("docs/reference/api").map((name) => readFileSync(`docs/reference/api/${name}`, "utf8"));
-    // Classes of other folders are not for programs, and some have the same names.
-    const ours = declared.filter((_, i) => /^(client|concurrency|node)\b/.test(files[i]!)).join("");
-    const missing: string[] = [];
-    for (const [body, name] of ours.matchAll(/^export declare (?:abstract )?class (\w+)[\s\S]*?^\}/gm)) {
-      const page = pages.find((each) => each.includes(`\n## ${name}\n`));
-      for (const [, member] of body.matchAll(/^ {4}(?:(?:readonly|get) )?(\w+)[(:<?]/gm)) {
-        const isPlain = ["constructor", "next", "return", "toJSON"].includes(member!);
-        const isThere = page?.includes(`.${member}()`) || page?.includes(`| \`${member}\``);
-        if (page !== undefined && !isPlain && !isThere) missing.push(`${name}.${member}`);
-      }
-    }
-    expect(missing).toEqual([]);
-  });
 });

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { apiPages } from "../../scripts/api-docs.ts";
+import { METRICS_PAGE, metricsPage } from "../../scripts/generate-metrics.ts";
 import { FAILURES } from "../../src/base/errors.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
@@ -14,8 +14,6 @@ const PAGES = [
 ];
 
 describe("documents", () => {
-  const pages = apiPages();
-
   test("docs/reference/errors.md has exactly the codes, statuses and messages of FAILURES, in their order", () => {
     const rows = [...read("docs/reference/errors.md").matchAll(/^\| `([A-Z_]+)` \| ([A-Z_]+) \| (.+?) \| .+ \|$/gm)];
     const written = rows.map(([, code, status, message]) => ({ code, status, message }));
@@ -88,24 +86,8 @@ describe("documents", () => {
     }
   });
 
-  test("docs/reference/api is what the doc comments say: `npm run docs:api` writes it anew", () => {
-    expect(readdirSync("docs/reference/api").sort()).toEqual([...pages.keys()].sort());
-    for (const [name, text] of pages)
-      expect(read(`docs/reference/api/${name}`) === text, `docs/reference/api/${name}`).toBe(true);
-  });
-
-  test("every public call, and every option, has a comment", () => {
-    const undocumented: string[] = [];
-    for (const [name, text] of pages) {
-      if (name.startsWith("testing-")) continue;
-      for (const [, call] of text.matchAll(/^#+ (.+\(\))\n\n```ts\n(?:(?!```)[\s\S])*```\n\n(?:See |#)/gm))
-        undocumented.push(call!);
-      for (const [, type, options] of text.matchAll(/^## (\w+Options)\n((?:(?!^#)[\s\S])*)/gm)) {
-        for (const [, option] of options!.matchAll(/^\| `(\w+)\??` .*\| {2}\|$/gm))
-          undocumented.push(`${type}.${option}`);
-      }
-    }
-    expect(undocumented).toEqual([]);
+  test("the table of metrics is up to date: `npm run docs:metrics` updates it", () => {
+    expect(read(METRICS_PAGE)).toBe(metricsPage());
   });
 
   test("the README's example is examples/embedded.ts", () => {
