@@ -27,6 +27,8 @@ const clock = new NodeClock();
 
 /** The default of `handshakeMs`. */
 const HANDSHAKE_MS = 10_000;
+/** The most bytes from the other side in a handshake. Its whole chain of certificates is verified in one turn. */
+const TLS_HANDSHAKE_BYTES_MAX = 32 << 10;
 const PEM = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g;
 const PEM_START = /-----BEGIN CERTIFICATE-----/g;
 /** The extended key usage "server authentication". The certificates of members have it, and those of clients do not. */
@@ -199,10 +201,11 @@ export class TlsAcceptor {
     // If the same addresses come again, the earlier socket is gone.
     this.#waiting.get(addresses)?.plain.destroy();
     // Node's own timeout restarts with each byte, and does not close the socket.
-    const timer = patience(clock, this.#handshakeMs, () => {
-      this.#take(plain)?.(undefined, "the TLS handshake was not finished in time");
+    const timer = patience(clock, this.#handshakeMs, () => fail("the TLS handshake was not finished in time"));
+    const fail = (reason: string): void => {
+      this.#take(plain)?.(undefined, reason);
       plain.destroy();
-    });
+    };
     const handshake = { plain, opened, timer };
     this.#waiting.set(addresses, handshake);
     // A quorate client that does not trust the certificate just closes the socket. The listener's own "close" handler
@@ -219,6 +222,14 @@ export class TlsAcceptor {
       this.#server.emit("connection", plain);
       return;
     }
+    let bytes = 0;
+    const count = ({ length }: Buffer): void => {
+      bytes += length;
+      if (this.#waiting.get(addresses) !== handshake) plain.off("data", count);
+      else if (bytes > TLS_HANDSHAKE_BYTES_MAX)
+        fail(`the TLS handshake has more than ${TLS_HANDSHAKE_BYTES_MAX} bytes`);
+    };
+    plain.on("data", count);
     plain.once("end", () => {
       if (this.#waiting.get(addresses) === handshake) plain.destroy();
     });

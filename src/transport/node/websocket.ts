@@ -62,7 +62,7 @@ const PIPELINED_MAX = 128;
 /** How many TLS handshakes start per event loop iteration. Each takes about a millisecond. */
 const HANDSHAKES_PER_TURN = 4;
 /** The share of the time for TLS with unauthenticated callers. It is large, because all clients connect after a restart. */
-const TLS_TIME_SHARE = 0.5;
+const TLS_TIME_SHARE = 0.75;
 /** The maximum number of WebSocket pings per second on an unauthenticated connection. Each pong costs a system call. */
 const PINGS_MAX = 16;
 /** The memory overhead of a received chunk that is buffered in the library. */

@@ -1,4 +1,5 @@
 /** TLS with real sockets: what passes, what is refused and how, and certificates that are exchanged meanwhile. */
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import fs, { copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
@@ -252,6 +253,22 @@ describe("handshakes that do not end", () => {
       "warn a connection was refused: the TLS handshake was not finished in time",
       "warn a connection was refused: the other side ended the TLS handshake: it may not trust this certificate",
     ]);
+  });
+
+  test("are ended above 32 KiB", async () => {
+    const { port, logs } = await serve(certs.member);
+    const { pem } = context(certs.client);
+    const handshake = async (bytes: number): Promise<void> => {
+      const authority = pem.ca!.repeat(Math.ceil(bytes / new X509Certificate(pem.ca!).raw.length));
+      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, cert: pem.cert + authority });
+      socket.on("error", () => {}).resume();
+      socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+      await new Promise((resolve) => socket.once("close", resolve));
+    };
+    await handshake(28 << 10);
+    expect(logs).toEqual([]);
+    await handshake(36 << 10);
+    expect(logs).toEqual(["warn a connection was refused: the TLS handshake has more than 32768 bytes"]);
   });
 
   test("give up their place to others, who may try again", async () => {
