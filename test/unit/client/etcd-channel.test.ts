@@ -207,3 +207,22 @@ test("who leads is asked until the member knows, also where it did not answer fo
   expect(channel.leader).toEqual({ term: 1, member: 1n });
   channel.close();
 });
+
+test("at most 65,536 calls are in flight", async () => {
+  const channel = await new Quiet().open();
+  const get = (): Promise<unknown> => channel.call({ kind: "range", key }, { timeoutMs: 60_000 });
+  let ended = 0;
+  for (let i = 0; i < 65_536; i++) get().catch(() => (ended += 1));
+  await expect(get()).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS", outcome: "rejected" });
+  expect(ended).toBe(0);
+});
+
+test("at most 64 MiB of requests are in flight", async () => {
+  const channel = await new Quiet().open();
+  const value = new Uint8Array((1 << 20) - 100);
+  const put = (): Promise<unknown> => channel.call({ kind: "put", key, value }, { timeoutMs: 60_000 });
+  let ended = 0;
+  for (let i = 0; i < 64; i++) put().catch(() => (ended += 1));
+  await expect(put()).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS", outcome: "rejected" });
+  expect(ended).toBe(0);
+});

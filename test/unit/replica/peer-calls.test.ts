@@ -168,3 +168,15 @@ test("bytes that are no request are refused, bytes that are no answer end the ca
   rig.a.onMessage(B, Uint8Array.from([PEER_CALL, 1, ...rig.sent.at(-1)!.subarray(2, 6), 0xc1]));
   expect(await rig.end(ended)).toMatchObject({ value: { code: "INTERNAL" }, afterMs: 0 });
 });
+
+test("at most 16,384 calls are in flight, at the member that asks and at the one that serves", async () => {
+  const rig = new Rig();
+  rig.served = () => new Promise(() => {});
+  const call = (): Promise<unknown> => rig.a.call(B, KEEP_ALIVE, 60_000);
+  let ended = 0;
+  for (let i = 0; i < 16_384; i++) call().catch(() => (ended += 1));
+  expect(await rig.end(call())).toMatchObject({ value: { code: "TOO_MANY_REQUESTS" }, afterMs: 0 });
+  rig.restart();
+  expect(await rig.end(call())).toMatchObject({ value: { code: "TOO_MANY_REQUESTS" }, afterMs: 20 });
+  expect(ended).toBe(0);
+});
