@@ -26,7 +26,7 @@ import {
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { createRequire } from "node:module";
+import { createRequire, isBuiltin } from "node:module";
 import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync } from "node:zlib";
@@ -37,9 +37,18 @@ const fresh = join(root, `.dist-${process.pid}`);
 const require = createRequire(import.meta.url);
 
 /** The package is built from these. */
-const SOURCES = ["src", "scripts/build.mjs", "package.json", "tsconfig.json", "tsconfig.build.json"];
+const SOURCES = [
+  "src",
+  "scripts/build.mjs",
+  "scripts/not-bundled.cjs",
+  "package.json",
+  "tsconfig.json",
+  "tsconfig.build.json",
+];
 /** npm installs the `dependencies`, so they stay outside. Every other library is bundled, and is a devDependency (docs/internals/decisions/0015). */
 const PACKAGES = Object.keys(require("../package.json").dependencies);
+/** fast-jwt needs these only for private keys and for claims given as regular expressions. They would double its size. */
+const NOT_BUNDLED = { "bn.js": "./scripts/not-bundled.cjs", "safe-regex2": "./scripts/not-bundled.cjs" };
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
@@ -47,6 +56,8 @@ const FOR_BROWSERS = {
 };
 /** Browsers read the page's script in parts that have about this many characters. */
 const PART_SIZE = 40_000;
+/** A line of the bundle ends at the first place after this many characters. */
+const LINE_LENGTH = 120;
 const ENTRIES = { index: "src/index.ts", testing: "src/testing/index.ts" };
 
 const isFirst = process.argv.includes("--first");
@@ -168,22 +179,46 @@ function named(text) {
 }
 
 /**
- * Shortens the names of local variables and private fields, which saves a fifth of the code. Functions, classes and methods keep their names
+ * Shortens the names of variables and private fields, which saves a fifth of the code. Functions, classes and methods keep their names
  * for stack traces. esbuild cannot do that. This minifier would rename private methods too, so they pass through it as ordinary properties.
  */
 function withShortVariables(path, text) {
   const { minifySync } = require("rolldown/utils");
-  const options = { compress: false, mangle: { toplevel: false, keepNames: true } };
+  // `named` and `withoutLine` look for these names.
+  const reserved = ["StoreError", ...[...text.matchAll(/\b(\w+)=class _\1\b/g)].map(([, name]) => name)];
+  const options = { compress: false, mangle: { toplevel: true, keepNames: true, reserved } };
   const methods = new Set(text.match(/#\w+(?=\()/g));
-  const masked = text.replaceAll(/#\w+/g, (name) => (methods.has(name) ? name.replace("#", "__private__") : name));
+  const masked = text
+    .replaceAll(/\b(async|get|set|static)#/g, "$1 #")
+    .replaceAll(/#\w+/g, (name) => (methods.has(name) ? name.replace("#", "__private__") : name));
   const { code, errors } = minifySync(path, masked, options);
   if (errors.length > 0) throw new Error(`cannot minify ${path}: ${errors[0].message}`);
   return code.replaceAll("__private__", "#");
 }
 
-/** esbuild also breaks long lines inside of strings, and Rollup would indent the second half, which changes the string. */
-function wholeStrings(text) {
-  return text.replaceAll(/(?<!\\)((?:\\\\)*)\\\n/g, "$1");
+/** Node.js prints a line when a program ends with an error. esbuild could break lines too, but would make the short names longer. */
+function inShortLines(path, text) {
+  const { parseSync } = require("rolldown/utils");
+  const starts = [];
+  const visit = (node) => {
+    for (const [key, child] of Object.entries(node)) {
+      if (typeof child !== "object" || child === null) continue;
+      // A line break before an element of these lists never changes the meaning.
+      if (Array.isArray(child) && /^(body|properties|declarations|elements)$/.test(key)) {
+        for (const element of child) if (element !== null) starts.push(element.start);
+      }
+      visit(child);
+    }
+  };
+  visit(parseSync(path, text).program);
+  const lines = [];
+  let from = 0;
+  for (const start of starts.sort((a, b) => a - b)) {
+    if (start - from < LINE_LENGTH) continue;
+    lines.push(text.slice(from, start));
+    from = start;
+  }
+  return `${[...lines, text.slice(from)].join("\n")}\n`;
 }
 
 /**
@@ -198,16 +233,21 @@ function withoutLine(text, name = "StoreError") {
 /** Their licences ask for it. */
 function writeLicences(inputs) {
   const packages = new Set(inputs.flatMap((path) => path.match(/^.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []));
-  // Packages with the same text share one copy of it.
-  const headings = new Map();
+  // Packages share one copy of the terms of MIT or Apache. Each keeps the rest of its file, such as the copyright.
+  const common =
+    /Permission is hereby granted[\s\S]*?IN\s+THE\s+SOFTWARE\.|Apache License\s+Version 2\.0, J[\s\S]*?END OF TERMS AND CONDITIONS/;
+  const groups = new Map();
   for (const path of [...packages].sort()) {
     const { name, version, license } = JSON.parse(readFileSync(join(root, path, "package.json"), "utf8"));
     const file = readdirSync(join(root, path)).find((entry) => /^licen[cs]e/i.test(entry));
     if (file === undefined) throw new Error(`${name} has no text of its licence, which the package must contain`);
     const text = readFileSync(join(root, path, file), "utf8").trim();
-    headings.set(text, `${headings.get(text) ?? ""}${name} ${version} (${license})\n`);
+    const terms = common.exec(text)?.[0] ?? text;
+    const key = terms.replaceAll(/\s+/g, " ");
+    if (!groups.has(key)) groups.set(key, { terms, notices: [] });
+    groups.get(key).notices.push(`${name} ${version} (${license})\n${text.replace(terms, "").trim()}`.trim());
   }
-  const texts = [...headings].map(([text, heading]) => `${heading}\n${text}\n`);
+  const texts = [...groups.values()].map(({ terms, notices }) => `${[...notices, terms].join("\n\n")}\n`);
   writeFileSync(join(fresh, "LICENSES.txt"), texts.join(`\n${"-".repeat(80)}\n\n`));
 }
 
@@ -217,6 +257,8 @@ function bundle() {
   // getter: a put took a tenth more processor time. As constants they cost nothing, and the parts load sooner.
   const constants = (text) =>
     text
+      // A user's bundler cannot follow esbuild's wrapper of `require`, with which bundled libraries load the modules of Node.js.
+      .replaceAll(/\b__require\("([^"]+)"\)/g, (call, name) => (isBuiltin(name) ? `require("${name}")` : call))
       // Our modules have no side effects, so a part needs only the parts whose names it uses.
       .replaceAll(/^import "\.[^"]+";$/gm, "")
       .replaceAll(
@@ -231,26 +273,24 @@ function bundle() {
   const parts = { absWorkingDir: root, outdir: join(fresh, "cjs"), bundle: true, splitting: true, write: false };
   const define = { COMMIT: JSON.stringify(commit()) };
   const target = { platform: "node", target: "es2022", logLevel: "error", define };
-  // Lines stay short, because Node.js prints them when a program ends with an error.
-  const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160, legalComments: "none" };
+  const small = { minifyWhitespace: true, minifySyntax: true, legalComments: "none" };
   const cjs = { ...small, format: "cjs", platform: "node", supported: { "dynamic-import": false } };
   // Some bundlers make an ES module of it, which has no `__filename`. Packages that are not in the bundle are looked for beside it.
   const ownFile = 'typeof __filename === "string" ? __filename : process.argv[1]';
   const banner = `const ownUrl = require("node:url").pathToFileURL(${ownFile}).href;`;
   mkdirSync(join(fresh, "cjs"));
   const node = buildSync({
-    ...{ ...parts, ...target, entryPoints, format: "esm", external: PACKAGES },
+    ...{ ...parts, ...target, entryPoints, format: "esm", external: PACKAGES, alias: NOT_BUNDLED },
     // Unused code can be dropped only from ES modules.
     mainFields: ["module", "main"],
     metafile: true,
   });
   for (const { path, text } of node.outputFiles) {
     const url = { define: { "import.meta.url": "ownUrl" }, banner: text.includes("import.meta.url") ? banner : "" };
-    // Nobody looks for names in the libraries for certificates and logs, and these are a fifth of everything.
-    const minifyIdentifiers = /^(certificates|logging)-/.test(basename(path));
-    const short = withShortVariables(path, constants(text));
-    const code = wholeStrings(transformSync(short, { ...cjs, ...url, minifyIdentifiers }).code);
-    writeFileSync(path, minifyIdentifiers ? code : withoutLine(named(code)));
+    // Nobody looks for names in the libraries for certificates, tokens and logs, and these are a fifth of everything.
+    const minifyIdentifiers = /^(certificates|jwt|logging)-/.test(basename(path));
+    const code = transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code;
+    writeFileSync(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
   }
 
   const browser = buildSync({

@@ -58,7 +58,7 @@ it("installs no package that it bundles, and loads each dependency", () => {
 
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
-  const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*"${name}["/]`).test(code);
+  const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*["\`]${name}["\`/]`).test(code);
   // `level` loads `classic-level`, which is a dependency only to pin its version.
   expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
 });
