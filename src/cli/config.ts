@@ -110,6 +110,8 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
     jwtKeyFile: filled(
       "File with public keys (PEM) or a secret, for JSON Web Tokens of users that another program has signed.",
     ),
+    jwtAudience: filled("The claim aud that JSON Web Tokens must have. Default: it is not checked."),
+    jwtIssuer: filled("The claim iss that JSON Web Tokens must have. Default: it is not checked."),
     tls: v.optional(
       v.pipe(TlsSchema, v.description("Certificates, for addresses that begin with wss:// or https://. PEM files.")),
     ),
@@ -155,6 +157,8 @@ export interface ResolvedCluster {
   readonly members: readonly (MemberConfig & { readonly dir: string })[];
   readonly secretFile: string | undefined;
   readonly jwtKeyFile: string | undefined;
+  readonly jwtAudience: string | undefined;
+  readonly jwtIssuer: string | undefined;
   readonly tls: MemberTls | undefined;
   readonly insecure: boolean;
   readonly allowedOrigins: readonly string[] | undefined;
@@ -334,6 +338,8 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
     members,
     secretFile: fromFlag(overrides.secretFile) ?? fromFile(file?.secretFile),
     jwtKeyFile: fromFlag(overrides.jwtKeyFile) ?? fromFile(file?.jwtKeyFile),
+    jwtAudience: overrides.jwtAudience ?? file?.jwtAudience,
+    jwtIssuer: overrides.jwtIssuer ?? file?.jwtIssuer,
     tls,
     insecure: overrides.insecure ?? file?.insecure ?? false,
     allowedOrigins: overrides.allowedOrigins ?? file?.allowedOrigins,

@@ -48,6 +48,8 @@ export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NU
   readonly dir?: string | undefined;
   readonly secretFile?: string | undefined;
   readonly jwtKeyFile?: string | undefined;
+  readonly jwtAudience?: string | undefined;
+  readonly jwtIssuer?: string | undefined;
   readonly tls?: MemberTls | undefined;
   readonly insecure?: boolean | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
@@ -82,6 +84,8 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
     .setting("token", "<text>", 'cluster token; the ids of cluster and members depend on it ("quorate-cluster")')
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .setting("jwt-key-file", "<file>", "public keys (PEM) or secret, for JSON Web Tokens of users")
+    .setting("jwt-audience", "<text>", "claim aud that JSON Web Tokens must have (not checked)")
+    .setting("jwt-issuer", "<text>", "claim iss that JSON Web Tokens must have (not checked)")
     .switch(
       "insecure",
       "allow clients on other machines without certificates; anyone who reaches the port may do everything",

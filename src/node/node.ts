@@ -21,7 +21,7 @@ import type { Disk } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { diagnostics } from "../platform/node/diagnostics.ts";
 import { reportFewDescriptors } from "../platform/node/fd-limit.ts";
-import { jwtReader } from "../platform/node/jwt.ts";
+import type { ExpectedClaims } from "../platform/node/jwt.ts";
 import { typedAnywhere } from "../platform/node/own-command.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { nodeWorld } from "../platform/node/world.ts";
@@ -85,6 +85,13 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    * their own tokens.
    */
   readonly jwtKeyFile?: string | undefined;
+  /**
+   * A JSON Web Token is accepted only if its claim `aud` is this text, or a list that contains it. Needs `jwtKeyFile`.
+   * Default: `aud` is not checked.
+   */
+  readonly jwtAudience?: string | undefined;
+  /** A JSON Web Token is accepted only if its claim `iss` is this text. Needs `jwtKeyFile`. Default: `iss` is not checked. */
+  readonly jwtIssuer?: string | undefined;
   /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
   readonly reroute?: Readonly<Record<string, string>> | undefined;
   /**
@@ -95,6 +102,8 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
   readonly signal?: AbortSignal | undefined;
 }
+
+const claim = shape<string>("text that is not empty", (value) => typeof value === "string" && value !== "");
 
 const OPTIONS: Shape<NodeOptions> = object({
   ...SERVER_FIELDS,
@@ -107,6 +116,8 @@ const OPTIONS: Shape<NodeOptions> = object({
   tls: MEMBER_TLS,
   insecure: flag,
   jwtKeyFile: text,
+  jwtAudience: claim,
+  jwtIssuer: claim,
   reroute: recordOf(text),
   log: having<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
@@ -222,6 +233,8 @@ export class Node implements AsyncDisposable {
       insecure,
       tls,
       jwtKeyFile,
+      jwtAudience,
+      jwtIssuer,
       reroute: instead,
       ...rest
     } = options;
@@ -230,12 +243,13 @@ export class Node implements AsyncDisposable {
     };
     throwIfAborted();
     const addresses = addressesOf({ ...rest, insecure, tls }, name ?? "default", peers);
+    const readJwt = await openJwtReader(jwtKeyFile, { audience: jwtAudience, issuer: jwtIssuer });
     // Like a listening server, an open member keeps its process alive.
     const base = nodeWorld({ dir: dir ?? ".", log });
     const secured = tls === undefined ? undefined : await openMemberTls(tls, log);
     const world = {
       ...base,
-      readJwt: jwtKeyFile === undefined ? undefined : jwtReader(jwtKeyFile),
+      readJwt,
       disk: dir === undefined ? await memoryDisk(base) : base.disk,
       network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),
     };
@@ -358,4 +372,12 @@ export class Node implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
+}
+
+/** Most members accept no JSON Web Tokens, and do not load the library. */
+async function openJwtReader(file: string | undefined, expected: ExpectedClaims): Promise<World["readJwt"]> {
+  if (file !== undefined) return (await import("../platform/node/jwt.ts")).jwtReader(file, expected);
+  if (expected.audience !== undefined) throw badConfig("jwtAudience needs jwtKeyFile");
+  if (expected.issuer !== undefined) throw badConfig("jwtIssuer needs jwtKeyFile");
+  return undefined;
 }

@@ -30,7 +30,7 @@ export interface World {
   /** HMAC-SHA-256. */
   readonly hmac: (key: Uint8Array, data: Uint8Array) => Uint8Array;
   readonly passwords: Passwords;
-  /** Returns the claims of a JSON Web Token that has a valid signature. Default: no such token is accepted. */
+  /** Returns the claims of a JSON Web Token with a valid signature, audience and issuer. Default: no such token is accepted. */
   readonly readJwt?: ((token: string) => Readonly<Record<string, unknown>> | undefined) | undefined;
   readonly log: Logger;
   /** What users run instead of `quorate` on this host, such as `cd /app && npx quorate`. Default: `quorate`. */

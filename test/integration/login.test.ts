@@ -288,6 +288,22 @@ test("a token that another program has signed names its user, until it ends", as
   for (const [what, answer] of Object.entries(refused)) expect(await answer, what).toBe(401);
 });
 
+test("a token needs the configured audience and issuer", async () => {
+  const member = await closed({ jwtKeyFile: jwtKeyFile(), jwtAudience: "quorate", jwtIssuer: "login" });
+  const good = { username: "root", exp: Date.now() / 1_000 + 600, aud: "quorate", iss: "login" };
+  const tokens = [good, { ...good, aud: "shop" }, { ...good, iss: "other" }].map((claims) => signed(claims));
+  expect(await Promise.all(tokens.map((token) => statusWith(token, member)))).toEqual([200, 401, 401]);
+});
+
+test.each(["jwtAudience", "jwtIssuer"])("%s needs a key file, and must not be empty", async (name) => {
+  for (const options of [{ [name]: "a" }, { [name]: "", jwtKeyFile: jwtKeyFile() }]) {
+    await expect(openNode(options)).rejects.toMatchObject({
+      code: "BAD_CONFIG",
+      message: expect.stringContaining(name),
+    });
+  }
+});
+
 test("without a quorum users log in, save a backup and start the missing member; a stranger learns no name", async () => {
   const listening = { listenClientUrl: "ws://127.0.0.1:0", listenPeerUrl: "ws://127.0.0.1:0" };
   const first = await closed({ ...listening, name: "first", requestTimeoutMs: 1_000 });

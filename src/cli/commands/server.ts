@@ -90,6 +90,8 @@ export function registerServer(program: QuorateCommand): void {
         logLevel,
         insecure,
         jwtKeyFile,
+        jwtAudience,
+        jwtIssuer,
         tls: given,
       } = cluster ?? resolveCluster(settings, undefined);
       const makes = { clients: options.autoTls === true, members: options.peerAutoTls === true };
@@ -139,6 +141,8 @@ export function registerServer(program: QuorateCommand): void {
             ? { peers, token: cluster?.token ?? settings.token }
             : { join: { endpoints: join, username, password } }),
           jwtKeyFile,
+          jwtAudience,
+          jwtIssuer,
           secret: secretFile === undefined ? undefined : readSecret(secretFile),
           allowedOrigins,
           reroute: options.reroute as Readonly<Record<string, string>> | undefined,

@@ -226,6 +226,8 @@ describe("flags before file before defaults", () => {
       {
         config,
         logLevel: "info",
+        jwtAudience: "quorate",
+        jwtIssuer: "login",
         allowedOrigins: ["http://a"],
         maxTxnOps: 9,
         quotaBytes: -1,
@@ -239,6 +241,7 @@ describe("flags before file before defaults", () => {
       quotaBytes: -1,
       autoCompactionRetention: "10m",
     });
+    expect(cluster).toMatchObject({ jwtAudience: "quorate", jwtIssuer: "login" });
     const again = parseClusterConfig(JSON.parse(JSON.stringify(toClusterConfig(cluster))), "c.json");
     expect(resolveCluster({ config: "/other/c.json" }, again)).toEqual(cluster);
   });

@@ -1,10 +1,18 @@
 /** What the installed package does on each runtime, and in each bundle. Arguments say how `quorate` is run there; a bundle has none. */
 import { execFile } from "node:child_process";
+import { generateKeyPairSync } from "node:crypto";
+import { writeFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { connect, Mutex, Node, restoreSnapshot, Session, saveSnapshot } from "quorate";
 
 async function main() {
-  const member = await Node.open({ dir: "data", listenClientUrl: "ws://127.0.0.1:0" });
+  // With a key file, the member loads the library for JSON Web Tokens, which parses each key.
+  const pemOf = (...type) => generateKeyPairSync(...type).publicKey.export({ type: "spki", format: "pem" });
+  writeFileSync(
+    "issuer.pem",
+    pemOf("rsa", { modulusLength: 2_048 }) + pemOf("ec", { namedCurve: "P-256" }) + pemOf("ed25519"),
+  );
+  const member = await Node.open({ dir: "data", listenClientUrl: "ws://127.0.0.1:0", jwtKeyFile: "issuer.pem" });
   const client = await connect({ endpoints: member.clientUrl });
   const watch = await client.watch("jobs/", { prefix: true });
   const session = await Session.open(client, { ttl: 10 });

@@ -3,15 +3,16 @@ import { createHmac, createPublicKey, generateKeyPairSync, type KeyObject, sign 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { jwtReader } from "../../../src/platform/node/jwt.ts";
+import { type ExpectedClaims, jwtReader } from "../../../src/platform/node/jwt.ts";
 import { temporaryDir } from "../../support/directory.ts";
+import { SECRET, signed as signedClaims } from "../../support/jwt.ts";
 
 const dir = temporaryDir(afterAll);
 
-function readerOf(content: string | Buffer): ReturnType<typeof jwtReader> {
+function readerOf(content: string | Buffer, expected?: ExpectedClaims): ReturnType<typeof jwtReader> {
   const file = join(dir, "key");
   writeFileSync(file, content);
-  return jwtReader(file);
+  return jwtReader(file, expected);
 }
 
 const pemOf = (key: KeyObject): string => key.export({ type: "spki", format: "pem" }).toString();
@@ -26,6 +27,7 @@ function signed(header: object, by: (content: Buffer) => Buffer): string {
 
 const rsa = generateKeyPairSync("rsa", { modulusLength: 2_048 });
 const ec = generateKeyPairSync("ec", { namedCurve: "P-256" });
+const p521 = generateKeyPairSync("ec", { namedCurve: "P-521" });
 const ed = generateKeyPairSync("ed25519");
 
 const PAYLOAD = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
@@ -64,9 +66,36 @@ test.each([
   ["RS512", rsa, (content: Buffer) => sign("sha512", content, rsa.privateKey)],
   ["PS256", rsa, (content: Buffer) => sign("sha256", content, { key: rsa.privateKey, padding: 6, saltLength: -1 })],
   ["EdDSA", ed, (content: Buffer) => sign(null, content, ed.privateKey)],
+  ["Ed25519", ed, (content: Buffer) => sign(null, content, ed.privateKey)],
+  ["ES512", p521, (content: Buffer) => sign("sha512", content, { key: p521.privateKey, dsaEncoding: "ieee-p1363" })],
 ] as const)("%s is read, also with the key of somebody else before it in the file", (alg, keys, by) => {
   const read = readerOf(pemOf(ec.publicKey) + pemOf(keys.publicKey));
   expect(read(signed({ alg }, by))).toEqual(CLAIMS);
+});
+
+test.each(["EdDSA", "Ed25519"])("%s is rejected with the signature of another key, or with none", (alg) => {
+  const read = readerOf(pemOf(ed.publicKey));
+  const other = generateKeyPairSync("ed25519").privateKey;
+  expect(read(signed({ alg }, (content) => sign(null, content, other)))).toBeUndefined();
+  expect(read(signed({ alg }, () => Buffer.alloc(0)))).toBeUndefined();
+});
+
+test.each([
+  [{}, { aud: "shop", iss: "other" }, true],
+  [{ audience: "quorate" }, { aud: "quorate" }, true],
+  [{ audience: "quorate" }, { aud: ["shop", "quorate"] }, true],
+  [{ audience: "quorate" }, { aud: "quorate-test" }, false],
+  [{ audience: "quorate" }, { aud: [] }, false],
+  [{ audience: "quorate" }, { aud: null }, false],
+  [{ audience: "quorate" }, {}, false],
+  [{ issuer: "login" }, { iss: "login" }, true],
+  [{ issuer: "login" }, { iss: "other" }, false],
+  [{ issuer: "login" }, { iss: ["login"] }, false],
+  [{ issuer: "login" }, {}, false],
+  [{ audience: "quorate", issuer: "login" }, { aud: "quorate", iss: "login" }, true],
+  [{ audience: "quorate", issuer: "login" }, { aud: "quorate" }, false],
+])("expecting %j, a token with %j is accepted: %s", (expected, claims, isAccepted) => {
+  expect(readerOf(SECRET, expected)(signedClaims(claims))).toEqual(isAccepted ? claims : undefined);
 });
 
 test.each(["\n", "\r\n", ""])("a secret ends where its line does (%j)", (end) => {
