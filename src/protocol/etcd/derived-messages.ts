@@ -119,29 +119,14 @@ function writeKeyValue(
   to: ProtobufWriter,
   { key, createRevision, modRevision, version, value, lease }: KeyValue,
 ): void {
+  if (key.length > 0) to.uint32(tagOf(1, LENGTH)).bytes(key);
+  if (createRevision !== 0) to.uint32(tagOf(2, VARINT)).int64(createRevision);
+  if (modRevision !== 0) to.uint32(tagOf(3, VARINT)).int64(modRevision);
+  if (version !== 0) to.uint32(tagOf(4, VARINT)).int64(version);
+  if (value.length > 0) to.uint32(tagOf(5, LENGTH)).bytes(value);
   if (lease !== NO_LEASE) {
+    to.uint32(tagOf(6, VARINT));
     to.id(lease);
-    to.byte(tagOf(6, VARINT));
-  }
-  if (value.length > 0) {
-    to.bytes(value);
-    to.byte(tagOf(5, LENGTH));
-  }
-  if (version !== 0) {
-    to.varint(version);
-    to.byte(tagOf(4, VARINT));
-  }
-  if (modRevision !== 0) {
-    to.varint(modRevision);
-    to.byte(tagOf(3, VARINT));
-  }
-  if (createRevision !== 0) {
-    to.varint(createRevision);
-    to.byte(tagOf(2, VARINT));
-  }
-  if (key.length > 0) {
-    to.bytes(key);
-    to.byte(tagOf(1, LENGTH));
   }
 }
 

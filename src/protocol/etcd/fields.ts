@@ -41,8 +41,8 @@ function scalar<T>({ absent, wire, write, read, toJson, fromJson, isAbsent }: Sc
     packs: wire === VARINT,
     isAbsent: isAbsent ?? ((value) => value === absent),
     write(to, number, value) {
+      to.uint32(tagOf(number, wire));
       write(to, value);
-      to.varint(tagOf(number, wire));
     },
     read(from, found) {
       if (found !== wire) throw new RangeError(`a field with the wrong wire type: ${found}`);
@@ -80,7 +80,7 @@ function saturated(value: bigint): number {
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, number));
 }
 
-const number = { absent: 0, wire: VARINT, write: (to: ProtobufWriter, value: number) => to.varint(value) } as const;
+const number = { absent: 0, wire: VARINT, write: (to: ProtobufWriter, value: number) => to.int64(value) } as const;
 
 /** int64, as a number. */
 export const integer: ProtobufField<number> = scalar({
@@ -101,13 +101,18 @@ export const count: ProtobufField<number> = scalar({
 /** uint32. */
 export const small: ProtobufField<number> = scalar({
   ...number,
-  read: (from) => from.int32() >>> 0,
+  read: (from) => from.uint32(),
   toJson: (value) => value,
   fromJson: (json) => Number(BigInt.asUintN(32, unsignedOf(json))),
 });
 
 const id = { absent: 0n, wire: VARINT, write: (to: ProtobufWriter, value: bigint) => to.id(value) } as const;
-const unsignedId = scalar<bigint>({ ...id, read: (from) => from.unsignedId(), toJson: String, fromJson: unsignedOf });
+const unsignedId = scalar<bigint>({
+  ...id,
+  read: (from) => BigInt.asUintN(64, from.signedId()),
+  toJson: String,
+  fromJson: unsignedOf,
+});
 const signedId = scalar<bigint>({ ...id, read: (from) => from.signedId(), toJson: String, fromJson: signedOf });
 
 // Any number is accepted here. A request for an id that does not exist finds nothing.
@@ -119,8 +124,8 @@ export const lease = signedId as ProtobufField<LeaseId>;
 export const boolean: ProtobufField<boolean> = scalar({
   absent: false,
   wire: VARINT,
-  write: (to, value) => to.byte(value ? 1 : 0),
-  read: (from) => from.boolean(),
+  write: (to, value) => to.bool(value),
+  read: (from) => from.bool(),
   toJson: (value) => value,
   fromJson(json) {
     if (typeof json !== "boolean") throw new RangeError("not true or false");
@@ -184,7 +189,7 @@ export function oneOf<W extends string>(
   return scalar({
     absent: words[0] as W,
     wire: VARINT,
-    write: (to, word) => to.varint(numbers[word]),
+    write: (to, word) => to.int32(numbers[word]),
     read: (from) => wordOf(from.int32()),
     toJson: (word) => names[numbers[word]]!,
     fromJson: (json) => wordOf(typeof json === "number" ? json : names.indexOf(textOf(json))),
@@ -210,7 +215,7 @@ export function listOf<T>(field: ProtobufField<T>): ProtobufField<readonly T[]> 
     absent: none,
     isAbsent: (values) => values.length === 0,
     write(to, number, values) {
-      for (let i = values.length - 1; i >= 0; i--) field.write(to, number, values[i]!);
+      for (const value of values) field.write(to, number, value);
     },
     read(from, wire, before) {
       const values = before === none ? [] : (before as T[]);

@@ -63,10 +63,8 @@ export class MessageLayout<T extends object> implements Layout<T> {
       this.#byHand(to, value);
       return;
     }
-    const places = this.#places;
-    for (let i = places.length - 1; i >= 0; i--) {
-      const { number, property, field } = places[i]!;
-      if (number < first) return;
+    for (const { number, property, field } of this.#places) {
+      if (number < first) continue;
       const part = (value as Properties)[property];
       if (!field.isAbsent(part)) field.write(to, number, part);
     }
@@ -77,7 +75,7 @@ export class MessageLayout<T extends object> implements Layout<T> {
     while (!from.isAtEnd) {
       const tag = from.tag();
       const place = this.#byNumber[tag >>> 3];
-      if (place === undefined) from.skip(tag);
+      if (place === undefined) from.skipField(tag);
       else value[place.property] = place.field.read(from, tag & 7, value[place.property]);
     }
     return value as T;
@@ -131,10 +129,8 @@ export function partOf<T>(layout: Layout<T>): ProtobufField<T> {
     absent: undefined as T,
     isAbsent: (value) => value === undefined,
     write(to, number, value) {
-      const before = to.length;
-      layout.write(to, value);
-      to.varint(to.length - before);
-      to.varint(tagOf(number, LENGTH));
+      to.uint32(tagOf(number, LENGTH));
+      to.nested(layout, value);
     },
     read(from, wire) {
       if (wire !== LENGTH) throw new RangeError(`a message with the wrong wire type: ${wire}`);
@@ -198,7 +194,7 @@ export function choice<T extends Kinded>(choices: Choices<T>, none: () => T): La
       while (!from.isAtEnd) {
         const tag = from.tag();
         const layout = byNumber.get(tag >>> 3);
-        if (layout === undefined) from.skip(tag);
+        if (layout === undefined) from.skipField(tag);
         else value = partOf(layout()).read(from, tag & 7, undefined as unknown as T);
       }
       return value ?? none();
@@ -224,11 +220,7 @@ function objectOf(json: Json): JsonObject {
 
 export function codecOf<T>(layout: Layout<T>): Codec<T> {
   return {
-    encode(value, front) {
-      const writer = new ProtobufWriter();
-      layout.write(writer, value);
-      return writer.finish(front);
-    },
+    encode: (value, front) => ProtobufWriter.encode(layout, value, front),
     decode: (bytes) => read(() => layout.read(new ProtobufReader(bytes))),
     toJson: (value) => layout.toJson(value) as JsonObject,
     fromJson: (bytes) => read(() => layout.readJson(parseJson(bytes))),

@@ -42,20 +42,14 @@ const result = <K extends Result["kind"]>(kind: K): MessageLayout<ResultOfKind<K
 let ids = { clusterId: 0n, memberId: 0n, bytes: EMPTY };
 
 function writeHeader(to: ProtobufWriter, { clusterId, memberId, revision, raftTerm }: ResponseHeader): void {
-  if (raftTerm !== 0) {
-    to.varint(raftTerm);
-    to.byte(tagOf(4, VARINT));
-  }
-  if (revision !== 0) {
-    to.varint(revision);
-    to.byte(tagOf(3, VARINT));
-  }
   if (ids.memberId !== memberId || ids.clusterId !== clusterId) {
-    const before = to.length;
-    if (memberId !== 0n) member.write(to, 2, memberId);
+    const start = to.pos;
     if (clusterId !== 0n) cluster.write(to, 1, clusterId);
-    ids = { clusterId, memberId, bytes: to.since(before) };
+    if (memberId !== 0n) member.write(to, 2, memberId);
+    ids = { clusterId, memberId, bytes: to.since(start) };
   } else to.raw(ids.bytes);
+  if (revision !== 0) to.uint32(tagOf(3, VARINT)).int64(revision);
+  if (raftTerm !== 0) to.uint32(tagOf(4, VARINT)).int64(raftTerm);
 }
 
 export const HEADER: MessageLayout<ResponseHeader> = new MessageLayout<ResponseHeader>(
@@ -119,8 +113,8 @@ class ResponseLayout<R extends Result> implements Layout<Response<R>> {
   }
 
   write(to: ProtobufWriter, { header, result }: Response<R>): void {
-    this.#result.write(to, result, 2);
     headerField.write(to, 1, header);
+    this.#result.write(to, result, 2);
   }
 
   read(from: ProtobufReader): Response<R> {
@@ -366,15 +360,15 @@ let lastEvents = { events: EVENTS.absent, bytes: EMPTY };
 
 function writeWatchResponse(to: ProtobufWriter, response: WatchResponse): void {
   const { events, header } = response;
-  if (events.length > 0) {
-    if (events === lastEvents.events) to.raw(lastEvents.bytes);
-    else {
-      EVENTS.write(to, 11, events);
-      lastEvents = { events, bytes: to.since(0) };
-    }
-  }
-  WATCH_STATE.write(to, response);
   headerField.write(to, 1, header);
+  WATCH_STATE.write(to, response);
+  if (events.length === 0) return;
+  if (events === lastEvents.events) to.raw(lastEvents.bytes);
+  else {
+    const start = to.pos;
+    EVENTS.write(to, 11, events);
+    lastEvents = { events, bytes: to.since(start) };
+  }
 }
 
 export const WATCH: Method<EtcdWatchRequest, WatchResponse> = method(

@@ -1,6 +1,6 @@
 /** etcd's messages: what is written here another library reads, and the other way round, in protobuf and in JSON. */
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, memberId, revision, term } from "../../../src/base/ids.ts";
 import { ObjectEnds } from "../../../src/protocol/etcd/json.ts";
@@ -170,18 +170,60 @@ describe("the bytes", () => {
     for (let depth = 0; depth < 1_000; depth++) txn = nested(txn);
     expect(() => CALLS.txn.request.decode(txn)).toThrow("nested too deeply");
   });
+
+  test.each([
+    ["a length beyond the end", [0x0a, 2, 0x61]],
+    ["a length of more than 32 bits", [0x0a, 0x81, 0x80, 0x80, 0x80, 0x10, 0x61]],
+    ["a varint of eleven bytes", [0x18, ...Array(10).fill(0x80), 0]],
+    ["an unknown varint of eleven bytes", [0xa0, 0x06, ...Array(10).fill(0x80), 0]],
+    ["half a varint", [0x18, 0x80]],
+    ["half an unknown field", [0xa1, 0x06, 1, 2, 3]],
+    ["a tag of more than 32 bits", [0x88, 0x80, 0x80, 0x80, 0x10, 0]],
+    ["the field number 0", [0x00, 0]],
+    ["a group", [0xa3, 0x06, 0xa4, 0x06]],
+    ["the end of a group", [0xa4, 0x06]],
+    ["the wrong wire type", [0x08, 1]],
+  ])("are rejected with %s, also in a nested message", (_, bytes) => {
+    const invalid = expect.objectContaining({ code: "INVALID_REQUEST" });
+    expect(() => CALLS.range.request.decode(Uint8Array.from(bytes))).toThrow(invalid);
+    // Valid fields follow, which the nested message must not reach.
+    const txn = [0x12, bytes.length + 2, 0x0a, bytes.length, ...bytes, ...Array(4).fill([0x20, 0]).flat()];
+    expect(() => CALLS.txn.request.decode(Uint8Array.from(txn))).toThrow(invalid);
+  });
+
+  test("of 64 bits are exact for ids, and saturate for other integers", () => {
+    const [lowest, highest] = [
+      [...Array(9).fill(0x80), 1],
+      [...Array(8).fill(0xff), 0x7f],
+    ];
+    const limits = [lowest, highest].map((bytes) => CALLS.range.request.decode(Uint8Array.of(0x18, ...bytes)).limit);
+    expect(limits).toEqual([Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER]);
+    const ids = [lowest, highest].map((bytes) => CALLS.leaseRevoke.request.decode(Uint8Array.of(0x08, ...bytes)).id);
+    expect(ids).toEqual([-(2n ** 63n), 2n ** 63n - 1n]);
+  });
+
+  test("of a deeply nested value are not moved once for each level", () => {
+    let txn: Uint8Array = new ProtobufWriter()
+      .uint32(tagOf(2, LENGTH))
+      .fork()
+      .uint32(tagOf(2, LENGTH))
+      .bytes(CALLS.put.request.encode({ kind: "put", key: bytesOf("a"), value: new Uint8Array(20_000) }))
+      .ldelim()
+      .finish();
+    for (let depth = 0; depth < 20; depth++) txn = nested(txn);
+    const request = CALLS.txn.request.decode(txn);
+    const moves = vi.spyOn(ProtobufWriter.prototype, "ldelim");
+    onTestFinished(() => moves.mockRestore());
+    const encoded = CALLS.txn.request.encode(request);
+    expect(moves).toHaveBeenCalledTimes(8);
+    expect(CALLS.txn.request.decode(encoded)).toEqual(request);
+    expect(oracle("TxnRequest").decode(encoded)).toEqual(oracle("TxnRequest").decode(txn));
+  });
 });
 
 /** A transaction whose only operation is the given one. */
 function nested(txn: Uint8Array): Uint8Array {
-  const writer = new ProtobufWriter();
-  writer.bytes(txn);
-  writer.varint(tagOf(4, LENGTH));
-  const op = writer.finish();
-  const outer = new ProtobufWriter();
-  outer.bytes(op);
-  outer.varint(tagOf(2, LENGTH));
-  return outer.finish();
+  return new ProtobufWriter().uint32(tagOf(2, LENGTH)).fork().uint32(tagOf(4, LENGTH)).bytes(txn).ldelim().finish();
 }
 
 describe("JSON", () => {
