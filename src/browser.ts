@@ -1,9 +1,13 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /**
- * `quorate/client`: the exports of src/index.ts, without embedded members and files. It runs in browsers, Deno, Bun and
- * edge runtimes. Its declarations need no Node.js types. They do need `AsyncDisposable`, which the compiler provides
- * only for recent targets, so the reference above adds it.
+ * The client for browsers, Deno, Bun and edge runtimes: see docs/guide/browsers.md. It has the exports of `quorate`,
+ * without embedded members and files. Only `connect` and its options differ.
+ *
+ * @module quorate/client
  */
+
+// The declarations need no Node.js types. They do need `AsyncDisposable`, which the compiler provides only for recent
+// targets, so the reference above adds it.
 export {
   type ErrorCode,
   type ErrorDetails,

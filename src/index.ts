@@ -1,11 +1,15 @@
 /// <reference types="node" preserve="true" />
 /**
- * quorate's public API. Each section is a topic of the API reference (`npm run docs`), and its heading
- * names its guide.
+ * The client, embedded members, distributed locks, leader election and backups. Start with {@link Node} to run a member
+ * in your application, or with {@link connect} to use a running cluster.
  *
- * `preserve` keeps the first line in the declarations, because recent compilers load Node's types only if a file or an
- * option references them.
+ * @module quorate
  */
+
+// `preserve` keeps the first line in the declarations, because recent compilers load Node's types only if a file or an
+// option references them.
+//
+// Each section below is a topic of the API reference (`npm run docs`), and its heading names its guide.
 
 // --- Opening and connecting: docs/guide/embedding.md ---
 

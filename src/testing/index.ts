@@ -1,8 +1,9 @@
 /// <reference types="node" preserve="true" />
 /**
- * `quorate/testing`: deterministic simulation of clusters with fault injection, and checkers for what an application
- * did in them. quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in
- * Node's types.
+ * Deterministic simulation of clusters with fault injection, and checkers for what an application did in them.
+ * quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in Node's types.
+ *
+ * @module quorate/testing
  */
 
 // --- Simulated clusters: docs/guide/testing.md ---

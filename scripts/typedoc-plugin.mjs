@@ -1,0 +1,167 @@
+/**
+ * Adapts TypeDoc (`npm run docs`, typedoc.json) to this repository. The Markdown pages need no front matter, and their
+ * relative links work both in the repository and on the site.
+ */
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { posix, resolve } from "node:path";
+import { pathToFileURL } from "node:url";
+import * as td from "typedoc";
+
+const pagesIn = (folder) => readdirSync(folder).flatMap((name) => (name.endsWith(".md") ? `${folder}/${name}` : []));
+/** The named pages first, then the other pages of the folder. */
+const ordered = (folder, first) => [...new Set([...first.map((name) => `${folder}/${name}.md`), ...pagesIn(folder)])];
+
+/** The navigation. A section's page lists its pages. */
+const SECTIONS = [
+  ["Guide", "docs/guide", ordered("docs/guide", ["keys", "transactions", "watches", "leases", "locks-and-elections"])],
+  ["Operations", "docs/operations", ordered("docs/operations", ["deployment", "configuration"])],
+  ["Reference", "docs/reference", [...ordered("docs/reference", ["api", "guarantees"]), "CHANGELOG.md", "SECURITY.md"]],
+  ["Internals", "docs/internals", ["ARCHITECTURE.md", "CONTRIBUTING.md", ...ordered("docs/internals", ["tour"])]],
+  ["Decision records", "docs/internals/decisions", pagesIn("docs/internals/decisions")],
+];
+const ON_SITE = new Set(["README.md", ...SECTIONS.flatMap(([, folder, pages]) => [folder, ...pages])]);
+
+/** Where links to other files lead: to the commit that GitHub Actions builds, or else to this checkout. */
+const { GITHUB_SERVER_URL, GITHUB_REPOSITORY, GITHUB_SHA } = process.env;
+const SOURCES = GITHUB_SHA
+  ? `${GITHUB_SERVER_URL}/${GITHUB_REPOSITORY}/blob/${GITHUB_SHA}`
+  : pathToFileURL(".").href.replace(/\/$/, "");
+
+const absolute = (path) => td.normalizePath(resolve(path));
+
+/** @param {td.Application} app */
+export function load(app) {
+  /** @type {Map<td.Reflection, string>} */
+  const paths = new Map();
+  const topics = [];
+
+  app.on(td.Application.EVENT_BOOTSTRAP_END, () => {
+    app.options.setValue("sourceLinkTemplate", `${SOURCES}/{path}#L{line}`);
+    // By default, markdown-it does not render links with `file:`.
+    app.options.setValue("markdownItLoader", (parser) => Object.assign(parser, { validateLink: () => true }));
+  });
+  // Before TypeDoc resolves links and builds its groups.
+  app.converter.on(
+    td.Converter.EVENT_RESOLVE_BEGIN,
+    ({ project }) => {
+      for (const module of project.children) topics.push(...groupByTopic(module));
+      linkComments(project);
+      addPages(app, project, paths);
+    },
+    -1_000,
+  );
+  // After TypeDoc has sorted: the guides come before the API, and topics keep the order of their entry point.
+  app.converter.on(td.Converter.EVENT_END, ({ project }) => {
+    project.childrenIncludingDocuments = [...project.documents, ...project.children];
+    for (const { groups } of project.children) groups.sort((a, b) => topics.indexOf(a.title) - topics.indexOf(b.title));
+  });
+  app.on(td.Application.EVENT_VALIDATE_PROJECT, (project) => requireOptionComments(app, project));
+  // A page's URL follows its file, so that it survives a change of the title.
+  app.renderer.defineRouter(
+    "files",
+    class extends td.KindRouter {
+      getIdealBaseName(reflection) {
+        return paths.get(reflection)?.replace(/^docs\/|\.md$/g, "") ?? super.getIdealBaseName(reflection);
+      }
+    },
+  );
+}
+
+function addPages(app, project, paths) {
+  const parse = (path, text) => {
+    const linked = text.replace(/\[([^[\]]*)\]\(([^):#\s]+)(#[^)]*)?\)/g, (link, label, target, anchor = "") => {
+      const file = posix.join(posix.dirname(path), target).replace(/\/$/, "");
+      // TypeDoc links the pages, copies the images and reports missing files.
+      if (ON_SITE.has(file) || /\.(svg|webp|png)$/.test(file) || !existsSync(file)) return link;
+      const symbol = findExport(project, file, label);
+      return symbol
+        ? `{@linkcode ${symbol} | ${label.replaceAll("`", "")}}`
+        : `[${label}](${SOURCES}/${file}${anchor})`;
+    });
+    return app.converter.parseRawComment(new td.MinimalSourceFile(linked, absolute(path)), project.files).content;
+  };
+  const add = (parent, path, title, content) => {
+    const page = new td.DocumentReflection(title, parent, content, {});
+    parent.addChild(page);
+    project.registerReflection(page, undefined, absolute(path));
+    paths.set(page, path);
+    // Most readers who search want a guide, not the history of a design.
+    page.relevanceBoost = /^docs\/(guide|operations|reference)\//.test(path) ? 3 : 0.5;
+    return page;
+  };
+
+  // Without this, the navigation starts with two closed folders, "Documents" and "Modules".
+  project.comment = new td.Comment([], [], new Set(["@hideGroups"]));
+  project.readme = parse("README.md", readFileSync("README.md", "utf8"));
+  project.files.registerReflection(absolute("README.md"), project);
+  for (const [title, folder, files] of SECTIONS) {
+    const pages = files.map((file) => {
+      const text = readFileSync(file, "utf8");
+      return { file, text, name: /^# (.+)$/m.exec(text)[1].replaceAll("`", "") };
+    });
+    const list = pages.map(({ file, name }) => `- [${name}](./${file})`).join("\n");
+    const section = add(project, folder, title, parse("README.md", `# ${title}\n\n${list}`));
+    for (const { file, name, text } of pages) add(section, file, name, parse(file, text));
+  }
+}
+
+/** For a link such as [`Mutex`](src/concurrency/mutex.ts), returns TypeDoc's reference to that export. */
+function findExport(project, file, label) {
+  for (const module of project.children) {
+    const found = module.children.find(({ name, sources }) => label === `\`${name}\`` && sources[0].fileName === file);
+    if (found) return `${module.name}!${found.name}`;
+  }
+}
+
+/** Groups an entry point's exports by its sections, such as `// --- Keys: docs/guide/keys.md ---`. Returns the topics. */
+function groupByTopic(module) {
+  const [, ...parts] = readFileSync(module.sources[0].fileName, "utf8").split(/^\/\/ --- (.+): (.+) ---$/m);
+  for (let i = 0; i < parts.length; i += 3) {
+    const [topic, guide, code] = parts.slice(i, i + 3);
+    const names = new Set(code.replace(/from ".*"/g, "").match(/\w+/g));
+    module.comment.blockTags.push(tag("@groupDescription", `${topic}\nSee ${guide}.`));
+    for (const child of module.children.filter(({ name }) => names.has(name))) {
+      child.comment ??= new td.Comment();
+      child.comment.blockTags.push(tag("@group", topic));
+    }
+  }
+  return parts.filter((_, i) => i % 3 === 0);
+}
+
+const tag = (name, text) => new td.CommentTag(name, [{ kind: "text", text }]);
+
+/** Doc comments name pages as docs/guide/keys.md and exports as `PutOptions`. This turns both into links. */
+function linkComments(project) {
+  const exports = new Map(
+    project.children.flatMap(({ children }) => children.map((each) => [each.name, each])).reverse(),
+  );
+  const link = (part) => {
+    // A name without a capital letter, such as `revision`, usually means a field.
+    const target = part.kind === "code" && /[A-Z]/.test(part.text) && exports.get(part.text.slice(1, -1));
+    if (target) return { kind: "inline-tag", tag: "@linkcode", text: target.name, target };
+    if (part.kind !== "text") return part;
+    return part.text.split(/\b(docs\/[\w/-]+\.md)/).flatMap((text, i) => {
+      if (i % 2 === 0) return { kind: "text", text };
+      const { target } = project.files.registerAbsolute(absolute(text));
+      return [
+        { kind: "text", text: `[${text}](` },
+        { kind: "relative-link", text, target },
+        { kind: "text", text: ")" },
+      ];
+    });
+  };
+  for (const { comment } of Object.values(project.reflections)) {
+    if (comment === undefined) continue;
+    comment.summary = comment.summary.flatMap(link);
+    for (const each of comment.getTags("@groupDescription")) each.content = each.content.flatMap(link);
+  }
+}
+
+/** TypeDoc can require comments only for all properties or for none. */
+function requireOptionComments(app, project) {
+  for (const property of project.getReflectionsByKind(td.ReflectionKind.Property)) {
+    if (property.parent.name.endsWith("Options") && !property.hasComment()) {
+      app.logger.validationWarning(`The option ${property.getFriendlyFullName()} has no doc comment`);
+    }
+  }
+}
