@@ -14,7 +14,7 @@
 // --- Opening and connecting: docs/guide/embedding.md ---
 
 export type { Client } from "./client/client.ts";
-export type { ClientEvent } from "./client/events.ts";
+export type { ClientEvent, RequestTrace } from "./client/events.ts";
 export type { RequestOptions } from "./client/kv.ts";
 export type { ClientView } from "./client/namespace.ts";
 export { type ConnectOptions, connect } from "./node/connect.ts";

@@ -19,7 +19,7 @@ import { Admission, type AdmissionLimits } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { closedError, type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
-import { type ClientObserver, SLOW_MS, withLog } from "./events.ts";
+import { type ClientObserver, type RequestTrace, SLOW_MS, withLog } from "./events.ts";
 import { type ClientOperation, Registrations } from "./exactly-once.ts";
 import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
@@ -380,21 +380,34 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
-    const { signal, timeoutMs = this.#timeoutMs } = options;
     const begunAt = this.#begin(options);
+    const tracer = this.#listener?.tracer;
+    if (tracer?.isActive !== true) return this.#admit(request, begunAt, options, priority, undefined);
+    const trace = traceOf(request);
+    return tracer.trace(trace, () => this.#admit(request, begunAt, options, priority, trace));
+  }
+
+  /** Sends the request as soon as the limit of requests in flight allows it. */
+  #admit<Q extends Request>(
+    request: Q,
+    begunAt: number,
+    { signal, timeoutMs = this.#timeoutMs }: RequestOptions,
+    priority: Priority | undefined,
+    trace: RequestTrace | undefined,
+  ): Promise<Response<ResultOf<Q>>> {
     const deadline = begunAt + timeoutMs;
     const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
     const { kind } = request;
     const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
     const admission = priority === "urgent" ? undefined : queue;
     const entered = admission?.enter(sizeOf(request)) ?? true;
-    if (entered === true) return this.#request(request, begunAt, deadline, signal, registrations, admission);
+    if (entered === true) return this.#request(request, begunAt, deadline, signal, registrations, admission, trace);
     if (entered !== false) {
       this.#failed(request, 0, 0, entered.error);
       return entered.promise;
     }
     return admission!.wait(sizeOf(request), deadline, signal).then(
-      (until) => this.#request(request, begunAt, until, signal, registrations, admission),
+      (until) => this.#request(request, begunAt, until, signal, registrations, admission, trace),
       (error) => {
         const end = forCaller(error);
         this.#failed(request, this.#clock.now() - begunAt, 0, end);
@@ -415,6 +428,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     signal: AbortSignal | undefined,
     registrations?: Registrations | undefined,
     admission?: Admission | undefined,
+    trace?: RequestTrace | undefined,
   ): Promise<Response<ResultOf<Q>>> {
     let operation: ClientOperation | undefined;
     let wasUnknown = false;
@@ -428,14 +442,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         }
         if (ruleOf(request, "asksLeader")) this.#route.turnToLeader();
         const channel = this.#route.current ?? (await this.#connected(request, deadline, signal, last));
+        if (trace !== undefined) Object.assign(trace, { endpoint: this.#route.endpointOf(channel), attempts });
         try {
           const timeoutMs = Math.max(1, deadline - this.#clock.now());
           const response = await channel.call(request, { timeoutMs, signal, operation });
           const ms = this.#clock.now() - begunAt;
           this.#metrics.answered(request, ms, response.result);
-          if (this.#listener !== undefined && (ms >= SLOW_MS || this.#listener.hearsCalls)) {
-            this.#listener.tell({ kind: "call", request: request.kind, ms, attempts });
-          }
+          if (ms >= SLOW_MS) this.#listener?.tell({ kind: "call", request: request.kind, ms, attempts });
           return response;
         } catch (error) {
           const { size } = this.#route;
@@ -576,15 +589,21 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const { signal, timeoutMs = this.#timeoutMs } = options;
     const deadline = this.#begin(options) + timeoutMs;
-    for (let attempts = 1; ; attempts++) {
-      const channel = await this.#connected(request, deadline, signal, undefined, endpoint);
-      try {
-        return await channel.call(request, { timeoutMs: Math.max(1, deadline - this.#clock.now()), signal });
-      } catch (error) {
-        // The connection may predate a restart of the member, so retry once on a new connection.
-        if (attempts > 1 || !StoreError.is(error, "CONNECTION_LOST")) throw forCaller(error);
+    const trace = traceOf(request);
+    const send = async (): Promise<Response<ResultOf<Q>>> => {
+      for (let attempts = 1; ; attempts++) {
+        const channel = await this.#connected(request, deadline, signal, undefined, endpoint);
+        Object.assign(trace, { endpoint: this.host.isInProcess ? undefined : endpoint, attempts });
+        try {
+          return await channel.call(request, { timeoutMs: Math.max(1, deadline - this.#clock.now()), signal });
+        } catch (error) {
+          // The connection may predate a restart of the member, so retry once on a new connection.
+          if (attempts > 1 || !StoreError.is(error, "CONNECTION_LOST")) throw forCaller(error);
+        }
       }
-    }
+    };
+    const tracer = this.#listener?.tracer;
+    return tracer?.isActive === true ? tracer.trace(trace, send) : send();
   }
 
   /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */
@@ -751,4 +770,8 @@ export function openClient(
     timeoutMs,
     dialTimeoutMs,
   });
+}
+
+function traceOf({ kind }: Request): RequestTrace {
+  return { operation: kind, endpoint: undefined, attempts: 0 };
 }

@@ -102,6 +102,10 @@ export class Endpoints implements Route {
     return this.#ring.length;
   }
 
+  endpointOf(channel: Channel): string | undefined {
+    return this.#ring.find((target) => target.channel === channel)?.endpoint;
+  }
+
   turnToLeader(): void {
     const leader = this.leader?.member;
     if (!this.#o.preferLeader || leader === undefined) return;

@@ -16,7 +16,7 @@ export type ClientEvent =
   | { readonly kind: "leader"; readonly leader: string | undefined }
   /** An attempt failed, and the client retries the call. */
   | { readonly kind: "retry"; readonly request: Request["kind"]; readonly attempts: number; readonly error: unknown }
-  /** A call completed. `ms` includes all its attempts. */
+  /** A call failed, or took at least a second. `ms` includes all its attempts. */
   | {
       readonly kind: "call";
       readonly request: Request["kind"];
@@ -25,9 +25,29 @@ export type ClientEvent =
       readonly error?: unknown;
     };
 
+/**
+ * One request of a client, with all its attempts. In Node.js, this is the context object of the tracing channel
+ * "quorate:request". It contains no keys, values, passwords or tokens.
+ */
+export interface RequestTrace {
+  /** The kind of request, such as "put", "range", "txn" or "leaseGrant". */
+  readonly operation: Request["kind"];
+  /** The endpoint of the latest attempt. Undefined before the first attempt, and for a client of an embedded member. */
+  endpoint: string | undefined;
+  /** How often the request has been sent so far. */
+  attempts: number;
+  /** Set when the request has failed. */
+  error?: unknown;
+}
+
+export interface RequestTracer {
+  /** False while nobody subscribes. Requests then bypass `trace`. */
+  readonly isActive: boolean;
+  trace<T>(context: RequestTrace, send: () => Promise<T>): Promise<T>;
+}
+
 export interface ClientObserver {
-  /** True if the listener wants an event for every call, not only for slow and failed ones. */
-  readonly hearsCalls: boolean;
+  readonly tracer?: RequestTracer | undefined;
   tell(event: ClientEvent): void;
 }
 
@@ -38,9 +58,7 @@ export const SLOW_MS = 1_000;
 export function withLog(log: Logger | undefined, other: ClientObserver | undefined): ClientObserver | undefined {
   if (log === undefined) return other;
   return {
-    get hearsCalls() {
-      return other?.hearsCalls === true;
-    },
+    tracer: other?.tracer,
     tell(event) {
       other?.tell(event);
       try {

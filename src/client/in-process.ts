@@ -19,6 +19,7 @@ export function inProcessClient({
     connectTo: async () => channel,
     failed() {},
     findAnother: async () => false,
+    endpointOf: () => undefined,
     close: () => channel.close(),
   };
   return new Client(route, options);

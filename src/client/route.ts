@@ -22,5 +22,7 @@ export interface Route {
    * responded.
    */
   findAnother(): Promise<boolean>;
+  /** The endpoint of an open channel. Undefined for the embedded member. */
+  endpointOf(channel: Channel): string | undefined;
   close(): void;
 }

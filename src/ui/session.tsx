@@ -58,7 +58,7 @@ export const open = (tell: (event: ClientEvent) => void, username?: string, pass
       ...{ endpoints: [member], username, password },
       ...{ timeoutMs: PATIENCE_MS, keepAliveTimeMs: KEEP_ALIVE_MS, keepAliveTimeoutMs: PATIENCE_MS },
     },
-    { hearsCalls: false, tell },
+    { tell },
   );
 
 /**

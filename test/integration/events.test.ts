@@ -1,5 +1,5 @@
 /** What clients tell their program: a log, and events for everybody in the process. */
-import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { subscribe, tracingChannel, unsubscribe } from "node:diagnostics_channel";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { trace } from "@opentelemetry/api";
@@ -33,7 +33,7 @@ test("a client logs lost and new connections, and not its quick calls", async ()
   expect(lines).toContain("quorate: a connection to a member was lost");
   expect(lines.filter((each) => each === "quorate: connected to a member")).toHaveLength(2);
   expect(events).toContain("connected");
-  expect(events.at(-1)).toBe("call");
+  expect(events).not.toContain("call");
 });
 
 test("a log that throws fails no call, and loses no connection", async () => {
@@ -72,21 +72,64 @@ test("a program that waits for a store that does not run is told so, once", asyn
   expect(warned.mock.calls).toEqual([[expect.stringContaining("go on waiting")]]);
 });
 
+/** Returns a list that gets each event of the tracing channel, with a copy of its context. */
+function traced(): [event: string, context: object][] {
+  const events: [string, object][] = [];
+  const record = (event: string) => (context: object) => void events.push([event, { ...context }]);
+  const subscribers = {
+    ...{ start: record("start"), end() {}, asyncStart() {} },
+    ...{ asyncEnd: record("asyncEnd"), error: record("error") },
+  };
+  const channel = tracingChannel("quorate:request");
+  channel.subscribe(subscribers);
+  onTestFinished(() => channel.unsubscribe(subscribers));
+  return events;
+}
+
+test("a trace has the operation and the endpoint, and nothing of the request or the response", async () => {
+  const node = await openNode({ listenClientUrl: "ws://127.0.0.1:0" });
+  const endpoint = node.clientUrl!;
+  await using client = await connect({ endpoints: endpoint });
+  const events = traced();
+  await client.put("key", "secret");
+  expect(await client.getText("key")).toBe("secret");
+  await client.status(endpoint);
+  expect(events).toEqual(
+    ["put", "range", "status"].flatMap((operation) => [
+      ["start", { operation, attempts: 0 }],
+      ["asyncEnd", { operation, endpoint, attempts: 1 }],
+    ]),
+  );
+});
+
+test("the trace of a failed request has the error that its caller gets", async () => {
+  const client = (await openNode()).client();
+  const events = traced();
+  const error = await client.get("key", { revision: 99 }).catch((thrown: unknown) => thrown);
+  expect(error).toMatchObject({ code: "FUTURE_REVISION" });
+  const context = { operation: "range", attempts: 1, error };
+  expect(events.slice(1)).toEqual([
+    ["error", context],
+    ["asyncEnd", context],
+  ]);
+});
+
 test("the code in docs/guide/embedding.md makes spans of calls, below the span of their caller", async () => {
-  const code = /^```ts\n(import \{ subscribe \}[\s\S]*?)^```$/m.exec(
+  const code = /^```ts\n(import \{ tracingChannel \}[\s\S]*?)^```$/m.exec(
     readFileSync("docs/guide/embedding.md", "utf8"),
   )?.[1];
   mkdirSync(".sim", { recursive: true });
   const file = resolve(".sim", `spans-${process.pid}.ts`);
   onTestFinished(() => rmSync(file));
-  writeFileSync(file, code!);
+  const stop = "requests.start.unsubscribe(startSpan); requests.asyncEnd.unsubscribe(endSpan);";
+  writeFileSync(file, `${code}export function stop() { ${stop} }`);
   const exporter = new InMemorySpanExporter();
   const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
   provider.register();
   onTestFinished(() => provider.shutdown());
-  await import(file);
-  await using node = await Node.open({});
-  const client = node.client();
+  onTestFinished(((await import(file)) as { stop(): void }).stop);
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  await using client = await connect({ endpoints: node.clientUrl! });
   await trace.getTracer("test").startActiveSpan("request", async (span) => {
     await client.put("a", "1");
     await failure(client.put("", "1"));
@@ -97,4 +140,5 @@ test("the code in docs/guide/embedding.md makes spans of calls, below the span o
   const puts = spans.filter(({ name }) => name === "put");
   expect(puts.map(({ status }) => status.message)).toEqual([undefined, expect.stringContaining("key is not provided")]);
   for (const put of puts) expect(put.parentSpanContext?.spanId).toBe(parent);
+  expect(puts[0]!.attributes).toMatchObject({ "quorate.endpoint": node.clientUrl, "quorate.attempts": 1 });
 });

@@ -140,7 +140,6 @@ export class EtcdPage implements SocketHost {
       dial: (endpoint, timeoutMs, signal) =>
         dialEtcd(endpointUrl(endpoint, tls !== undefined), { timeoutMs, signal, tls }, login, clock),
       listener: {
-        hearsCalls: false,
         tell: ({ kind }) => {
           if (kind === "leader") this.#leaderChanged();
         },

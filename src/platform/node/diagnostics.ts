@@ -1,14 +1,33 @@
-/** The events of clients, for everybody in the process: `node:diagnostics_channel`. */
-import { channel } from "node:diagnostics_channel";
+/** Publishes the events and the requests of all clients through `node:diagnostics_channel`. */
+import { channel, tracingChannel } from "node:diagnostics_channel";
 import { messageOf, StoreError } from "../../base/errors.ts";
 
 const events = channel("quorate:client");
+const requests = tracingChannel("quorate:request");
 
-export const diagnostics = {
-  get hearsCalls(): boolean {
-    return events.hasSubscribers;
+const tracer = {
+  get isActive(): boolean {
+    // Not every runtime has this property.
+    return requests.hasSubscribers !== false;
   },
-  tell(event: object): void {
+  async trace<T>(context: object, send: () => Promise<T>): Promise<T> {
+    let response: T | undefined;
+    // `tracePromise` gives the result to all subscribers, and a response may contain values or a token.
+    await requests.tracePromise(async () => {
+      response = await send();
+    }, context);
+    return response as T;
+  },
+};
+
+interface Observer {
+  readonly tracer: typeof tracer;
+  tell(event: { readonly kind: string; readonly error?: unknown }): void;
+}
+
+export const diagnostics: Observer = {
+  tracer,
+  tell(event) {
     events.publish(event);
   },
 };
@@ -22,11 +41,9 @@ let hasWarned = false;
  * For clients without a log. Some calls have no time limit, such as `withLock`. So if the store does not run, a program
  * would wait in silence. Warns once in each process.
  */
-export const diagnosticsAndWarning = {
-  get hearsCalls(): boolean {
-    return diagnostics.hearsCalls;
-  },
-  tell(event: { readonly kind: string; readonly error?: unknown }): void {
+export const diagnosticsAndWarning: Observer = {
+  tracer,
+  tell(event) {
     diagnostics.tell(event);
     if (event.kind === "connected") unreachedSince = undefined;
     if (hasWarned || !StoreError.is(event.error, "UNAVAILABLE")) return;
