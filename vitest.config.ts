@@ -78,6 +78,8 @@ export default defineConfig({
     // Two more than CI has processors: many tests wait more than half of their time for elections, starts of processes and disks. `npm run
     // test:all` prints how busy the processors were, and `VITEST_MAX_WORKERS=3` tries another number.
     maxWorkers: 4,
+    // Only code that runs in the processes of the tests counts. The commands, members and browsers that they start do not.
+    coverage: { provider: "v8", include: ["src/**/*.ts"], exclude: ["src/ui/**"], reporter: ["text-summary", "html"] },
     projects: isAfterEdit ? afterEdit() : [...long, ...short],
   },
 });
