@@ -395,7 +395,13 @@ function removeInternalTypes() {
     const file = join(fresh, "types", name);
     if (!file.endsWith(".d.ts")) continue;
     if (!needed.has(file)) rmSync(file);
-    else if (!shown.has(file))
-      writeFileSync(file, readFileSync(file, "utf8").replaceAll(/^ *\/\*\*[\s\S]*?\*\/\n/gm, ""));
+    else {
+      const text = readFileSync(file, "utf8");
+      const kept = shown.has(file) ? text : text.replaceAll(/^ *\/\*\*[\s\S]*?\*\/\n/gm, "");
+      writeFileSync(
+        file,
+        kept.replaceAll(/^(?: {4})+/gm, (spaces) => "\t".repeat(spaces.length / 4)),
+      );
+    }
   }
 }
