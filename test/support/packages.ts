@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { MAIN } from "./cli.ts";
 
 /** The project, with its build. */
-export const ROOT: string = join(dirname(MAIN), "..");
+export const ROOT: string = join(dirname(MAIN), "../..");
 
 const execute = promisify(execFile);
 
