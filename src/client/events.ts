@@ -40,7 +40,7 @@ export interface RequestTrace {
   error?: unknown;
 }
 
-export interface RequestTracer {
+interface RequestTracer {
   /** False while nobody subscribes. Requests then bypass `trace`. */
   readonly isActive: boolean;
   trace<T>(context: RequestTrace, send: () => Promise<T>): Promise<T>;
