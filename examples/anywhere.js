@@ -2,7 +2,7 @@
  * Runs as it is in a browser, Deno and Bun. Start it several times: one visitor works, all follow the same configuration, and each sees who is
  * there. In a browser, list the page's origin in the member's `--allowed-origins`.
  */
-import { ConfigWatcher, connect, present, takeLock } from "quorate/client";
+import { acquireLock, ConfigWatcher, connect, putEphemeral } from "quorate/client";
 
 const endpoints = globalThis.QUORATE_ENDPOINTS ?? "127.0.0.1:7400";
 const name = globalThis.VISITOR ?? `visitor ${Math.floor(Math.random() * 1000)}`;
@@ -10,7 +10,7 @@ const client = await connect({ endpoints });
 
 async function showWhoIsThere() {
   const { watch } = await client.getAndWatch("example/there/", { prefix: true });
-  await present(client, `example/there/${name}`, name);
+  await putEphemeral(client, `example/there/${name}`, name);
   for await (const _ of watch) {
     const { kvs } = await client.get("example/there/", { prefix: true });
     console.log(`there: ${kvs.map((kv) => kv.text()).join(", ")}`);
@@ -23,7 +23,7 @@ async function followConfiguration() {
 }
 
 async function work() {
-  const lock = await takeLock(client, "example/work");
+  const lock = await acquireLock(client, "example/work");
   console.log(`${name} works`);
   lock.signal.onabort = work;
 }

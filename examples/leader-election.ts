@@ -1,6 +1,6 @@
 /** `leader-election.ts NAME`: run it several times; one works at a time. Ctrl-C steps down. */
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, type Held, lead, op, StoreError } from "quorate";
+import { connect, type LockHandle, op, StoreError, withLeadership } from "quorate";
 
 const name = process.argv[2] ?? `process ${process.pid}`;
 const stop = new AbortController();
@@ -8,7 +8,7 @@ for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => 
 
 await using client = await connect();
 
-async function work({ isOwner, signal }: Held): Promise<void> {
+async function work({ isOwner, signal }: LockHandle): Promise<void> {
   console.log(`${name} leads`);
   while (!signal.aborted) {
     // Nothing is written if another process leads by now.
@@ -19,6 +19,8 @@ async function work({ isOwner, signal }: Held): Promise<void> {
   console.log(`${name} leads no more`);
 }
 
-await lead(client, "example/leader", work, { value: name, ttl: 5, signal: stop.signal }).catch((error: unknown) => {
-  if (!StoreError.is(error, "CANCELLED")) throw error; // stopped while another one led
-});
+await withLeadership(client, "example/leader", work, { value: name, ttl: 5, signal: stop.signal }).catch(
+  (error: unknown) => {
+    if (!StoreError.is(error, "CANCELLED")) throw error; // stopped while another one led
+  },
+);

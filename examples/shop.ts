@@ -5,7 +5,15 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, ConfigWatcher, connect, type LeaseAnswer, lead, op, present } from "quorate";
+import {
+  type Client,
+  ConfigWatcher,
+  connect,
+  type LeaseGrantResponse,
+  op,
+  putEphemeral,
+  withLeadership,
+} from "quorate";
 import { SimulatedCluster } from "quorate/testing";
 import * as v from "valibot";
 
@@ -22,9 +30,9 @@ const Report = v.object({ by: v.string(), orders: v.number() });
 async function openWebServer(client: Client, name: string, time: Time) {
   const limits = await ConfigWatcher.open(client, "config/limits", Limits);
   const flags = await ConfigWatcher.open(client, "flags/", v.boolean(), { prefix: true });
-  await present(client, `servers/${name}`, "ready");
+  await putEphemeral(client, `servers/${name}`, "ready");
   let minute = -1;
-  let lease!: Promise<LeaseAnswer>;
+  let lease!: Promise<LeaseGrantResponse>;
 
   /** Answers with the status of the HTTP response. */
   return async (customer: string): Promise<number> => {
@@ -47,7 +55,7 @@ async function openWebServer(client: Client, name: string, time: Time) {
 
 /** One worker at a time does the orders, and writes a report each second. If it dies, another one goes on. */
 async function runWorker(client: Client, name: string, time: Time): Promise<void> {
-  await lead(client, "worker", async ({ isOwner, signal }) => {
+  await withLeadership(client, "worker", async ({ isOwner, signal }) => {
     for (; !signal.aborted; await time.sleep(1_000)) {
       for await (const order of client.list("queue/")) {
         const done = op.put(order.keyText().replace("queue", "done"), name);
@@ -88,8 +96,8 @@ async function machinesDie(cluster: SimulatedCluster, time: Time): Promise<void>
   assert.equal(before?.orders, 3);
 
   // Three machines die: that of the leading worker, a web server, and the leader of the cluster.
-  for (const name of [before.by, "web2"]) cluster.world.host(name).kill("stays");
-  cluster.kill(cluster.leader!, "stays");
+  for (const name of [before.by, "web2"]) cluster.world.host(name).kill("process");
+  cluster.kill(cluster.leader!, "process");
   assert.equal(await order1("bob"), 202);
   await time.sleep(20_000);
   const after = await admin.getJson("report", Report);

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
-import { connect, Election, Node, present, Session, takeLock } from "../src/index.ts";
+import { acquireLock, connect, Election, Node, putEphemeral, Session } from "../src/index.ts";
 import { freeBlock } from "../src/platform/node/ports.ts";
 
 const FOLDER = "docs/operations/web-ui";
@@ -33,9 +33,10 @@ for (const name of ["banner", "currencies", "delivery", "feature-flags", "limits
   await client.put(`shop/config/${name}`, "on");
 }
 await Promise.all(Array.from({ length: 1_500 }, (_, i) => client.put(`shop/carts/${i}`, `{"items":${i % 7}}`)));
-for (const host of ["web-1", "web-2", "api-1"]) await present(client, `services/${host}`, `${host}.example.org:8080`);
-await takeLock(client, "jobs/nightly-report");
-void takeLock(client, "jobs/nightly-report");
+for (const host of ["web-1", "web-2", "api-1"])
+  await putEphemeral(client, `services/${host}`, `${host}.example.org:8080`);
+await acquireLock(client, "jobs/nightly-report");
+void acquireLock(client, "jobs/nightly-report");
 for (const name of ["worker-7, zone b", "worker-2, zone a", "worker-4, zone c"]) {
   void new Election(await Session.open(client, { ttl: 15 }), "scheduler").campaign(name);
 }

@@ -30,22 +30,22 @@ export {
   type Term,
 } from "./base/ids.ts";
 export { type ConnectOptions, connect } from "./browser/connect.ts";
-export type { Alarms, AlarmsAnswer } from "./client/alarms.ts";
-export type { Client, HashAnswer, StatusAnswer, VitalsAnswer } from "./client/client.ts";
+export type { AlarmResponse, Alarms } from "./client/alarms.ts";
+export type { Client, HashKvResponse, StatsResponse, StatusResponse } from "./client/client.ts";
 export type { ClientEvent } from "./client/events.ts";
 export type {
+  ChildrenOptions,
+  ChildrenResponse,
   DeleteOpResult,
   DeleteOptions,
-  DeleteResult,
+  DeleteResponse,
   GetOpResult,
   GetOptions,
-  GetResult,
-  LevelAnswer,
-  LevelOptions,
+  GetResponse,
   ListOptions,
   PutOpResult,
   PutOptions,
-  PutOutcome,
+  PutResponse,
   RangeSelection,
   ReadOptions,
   RequestOptions,
@@ -54,16 +54,16 @@ export type {
 } from "./client/kv.ts";
 export type {
   KeepAlive,
-  KeepAliveAnswer,
   KeepAliveOptions,
-  LeaseAnswer,
-  LeaseDetailsAnswer,
   LeaseDetailsOptions,
-  LeaseListAnswer,
+  LeaseDetailsResponse,
+  LeaseGrantResponse,
+  LeaseKeepAliveResponse,
+  LeaseListResponse,
   Leases,
-  TimeToLiveAnswer,
+  LeaseTimeToLiveResponse,
 } from "./client/lease.ts";
-export type { MemberAddAnswer, Members, MembersAnswer } from "./client/members.ts";
+export type { MemberAddResponse, MemberListResponse, Members } from "./client/members.ts";
 export type { ClientView, Namespace } from "./client/namespace.ts";
 export type { SnapshotInfo, SnapshotOptions, SnapshotStream } from "./client/snapshot.ts";
 export {
@@ -73,20 +73,27 @@ export {
   op,
   type Txn,
   type TxnOpResult,
-  type TxnOutcome,
+  type TxnResponse,
 } from "./client/txn.ts";
 export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
-export type { GetAndWatchOptions, Watch, WatchBatch, WatchEvent, WatchOptions } from "./client/watch.ts";
+export type { GetAndWatchOptions, Watch, WatchEvent, WatchOptions, WatchResponse } from "./client/watch.ts";
 export type { WaitOptions } from "./concurrency/call-context.ts";
 export { type ConfigUpdate, ConfigWatcher, type ConfigWatcherOptions } from "./concurrency/config-watcher.ts";
-export { Election, type LeaderAnswer, observeElection } from "./concurrency/election.ts";
-export { type Presence, present } from "./concurrency/ephemeral-key.ts";
+export { Election, type LeaderResponse, observeElection } from "./concurrency/election.ts";
+export { type EphemeralKey, putEphemeral } from "./concurrency/ephemeral-key.ts";
 export { type InitializeOptions, initializeOnce } from "./concurrency/initialize-once.ts";
-export { type Held, type HoldOptions, type LeadOptions, lead, takeLock, withLock } from "./concurrency/lock.ts";
+export {
+  acquireLock,
+  type LeadershipOptions,
+  type LockHandle,
+  type LockOptions,
+  withLeadership,
+  withLock,
+} from "./concurrency/lock.ts";
 export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
-export { type Isolation, type Stm, type StmOptions, type StmResult, stm } from "./concurrency/stm.ts";
-export type { Figures, MemberVitals, Sample, Trends } from "./health/stats.ts";
+export { type Isolation, type Stm, type StmOptions, type StmResponse, stm } from "./concurrency/stm.ts";
+export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
 export type { KeyValue, Member, ResponseHeader } from "./protocol/key-value.ts";
 export type { AlarmType, Compare, SortTarget } from "./protocol/requests.ts";
-export type { Alarm, LeaseDetails, LevelEntry, PeerVitals } from "./protocol/responses.ts";
+export type { Alarm, ChildEntry, LeaseDetails, PeerStats } from "./protocol/responses.ts";

@@ -27,15 +27,15 @@ export type { StaticMember } from "./replica/options.ts";
 
 export { type Revision, revision } from "./base/ids.ts";
 export type {
+  ChildrenOptions,
+  ChildrenResponse,
   DeleteOptions,
-  DeleteResult,
+  DeleteResponse,
   GetOptions,
-  GetResult,
-  LevelAnswer,
-  LevelOptions,
+  GetResponse,
   ListOptions,
   PutOptions,
-  PutOutcome,
+  PutResponse,
   RangeSelection,
   ReadOptions,
   StoredKeyValue,
@@ -45,7 +45,7 @@ export type { Namespace } from "./client/namespace.ts";
 export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
 export type { KeyValue, ResponseHeader } from "./protocol/key-value.ts";
 export type { SortTarget } from "./protocol/requests.ts";
-export type { LevelEntry } from "./protocol/responses.ts";
+export type { ChildEntry } from "./protocol/responses.ts";
 
 // --- Transactions: docs/guide/transactions.md ---
 
@@ -57,14 +57,14 @@ export {
   op,
   type Txn,
   type TxnOpResult,
-  type TxnOutcome,
+  type TxnResponse,
 } from "./client/txn.ts";
-export { type Isolation, type Stm, type StmOptions, type StmResult, stm } from "./concurrency/stm.ts";
+export { type Isolation, type Stm, type StmOptions, type StmResponse, stm } from "./concurrency/stm.ts";
 export type { Compare } from "./protocol/requests.ts";
 
 // --- Watches: docs/guide/watches.md ---
 
-export type { GetAndWatchOptions, Watch, WatchBatch, WatchEvent, WatchOptions } from "./client/watch.ts";
+export type { GetAndWatchOptions, Watch, WatchEvent, WatchOptions, WatchResponse } from "./client/watch.ts";
 export {
   type ConfigUpdate,
   ConfigWatcher,
@@ -76,37 +76,44 @@ export {
 export { type LeaseId, leaseId } from "./base/ids.ts";
 export type {
   KeepAlive,
-  KeepAliveAnswer,
   KeepAliveOptions,
-  LeaseAnswer,
-  LeaseDetailsAnswer,
   LeaseDetailsOptions,
-  LeaseListAnswer,
+  LeaseDetailsResponse,
+  LeaseGrantResponse,
+  LeaseKeepAliveResponse,
+  LeaseListResponse,
   Leases,
-  TimeToLiveAnswer,
+  LeaseTimeToLiveResponse,
 } from "./client/lease.ts";
 export type { LeaseDetails } from "./protocol/responses.ts";
 
 // --- Sessions, locks, elections: docs/guide/locks-and-elections.md ---
 
 export type { WaitOptions } from "./concurrency/call-context.ts";
-export { Election, type LeaderAnswer, observeElection } from "./concurrency/election.ts";
-export { type Presence, present } from "./concurrency/ephemeral-key.ts";
+export { Election, type LeaderResponse, observeElection } from "./concurrency/election.ts";
+export { type EphemeralKey, putEphemeral } from "./concurrency/ephemeral-key.ts";
 export { type InitializeOptions, initializeOnce } from "./concurrency/initialize-once.ts";
-export { type Held, type HoldOptions, type LeadOptions, lead, takeLock, withLock } from "./concurrency/lock.ts";
+export {
+  acquireLock,
+  type LeadershipOptions,
+  type LockHandle,
+  type LockOptions,
+  withLeadership,
+  withLock,
+} from "./concurrency/lock.ts";
 export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
 
 // --- The cluster: docs/operations/configuration.md ---
 
 export { type ClusterId, formatId, type LogIndex, type MemberId, memberId, parseId, type Term } from "./base/ids.ts";
-export type { Alarms, AlarmsAnswer } from "./client/alarms.ts";
-export type { HashAnswer, StatusAnswer, VitalsAnswer } from "./client/client.ts";
-export type { MemberAddAnswer, Members, MembersAnswer } from "./client/members.ts";
-export type { Figures, MemberVitals, Sample, Trends } from "./health/stats.ts";
+export type { AlarmResponse, Alarms } from "./client/alarms.ts";
+export type { HashKvResponse, StatsResponse, StatusResponse } from "./client/client.ts";
+export type { MemberAddResponse, MemberListResponse, Members } from "./client/members.ts";
+export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
 export type { Member } from "./protocol/key-value.ts";
 export type { AlarmType } from "./protocol/requests.ts";
-export type { Alarm, PeerVitals } from "./protocol/responses.ts";
+export type { Alarm, PeerStats } from "./protocol/responses.ts";
 
 // --- Backups: docs/operations/backup-and-restore.md ---
 

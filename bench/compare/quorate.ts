@@ -81,7 +81,7 @@ async function start(
   const description = {
     dir,
     // Loads of seconds write more than people keep.
-    quotaBytes: -1,
+    quotaBackendBytes: -1,
     ...(certs === undefined ? {} : { tls: memberTls(certs) }),
     members: ports.map((port, i) => ({
       name: `n${i + 1}`,

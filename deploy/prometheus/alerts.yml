@@ -80,7 +80,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has used more than 80 % of its quota"
-          action: Delete keys and compact, or raise quotaBytes. A full store refuses writes.
+          action: Delete keys and compact, or raise quotaBackendBytes. A full store refuses writes.
 
       - alert: QuorateApplyStalled
         expr: quorate_apply_lag_seconds > 5

@@ -8,7 +8,7 @@ import { StoreError } from "../base/errors.ts";
 import type { MemberTls } from "../node/tls.ts";
 import { quoted, typedAnywhere } from "../platform/node/own-command.ts";
 import { PAGE_MODES } from "../protocol/request-table.ts";
-import { DEFAULT_TOKEN, type StaticMember } from "../replica/options.ts";
+import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../replica/options.ts";
 import { AUTO_COMPACTION_MODES, parseRetention } from "../server/background/compactor.ts";
 import { DEFAULTS } from "../server/options.ts";
 import { formatAddress, isUnspecified, parseAddress, parseReachableAddress } from "../transport/address.ts";
@@ -245,14 +245,14 @@ function checkReached(url: string, where: string, file: string): void {
   }
 }
 
-function checkTimes({ heartbeatMs, electionTimeoutMs }: ClusterSettings, file: string): void {
-  const heartbeat = heartbeatMs ?? DEFAULTS.heartbeatMs;
+function checkTimes({ heartbeatIntervalMs, electionTimeoutMs }: ClusterSettings, file: string): void {
+  const heartbeat = heartbeatIntervalMs ?? DEFAULTS.heartbeatIntervalMs;
   const election = electionTimeoutMs ?? DEFAULTS.electionTimeoutMs;
   if (heartbeat < DEFAULTS.tickMs) {
-    bad(file, `field "heartbeatMs" (${heartbeat}) must be at least ${DEFAULTS.tickMs}`);
+    bad(file, `field "heartbeatIntervalMs" (${heartbeat}) must be at least ${DEFAULTS.tickMs}`);
   }
   if (election < 5 * heartbeat)
-    bad(file, `field "electionTimeoutMs" (${election}) must be at least 5 times "heartbeatMs" (${heartbeat})`);
+    bad(file, `field "electionTimeoutMs" (${election}) must be at least 5 times "heartbeatIntervalMs" (${heartbeat})`);
 }
 
 function checkAutoCompaction({ autoCompactionMode, autoCompactionRetention }: ClusterSettings, file: string): void {
@@ -333,7 +333,7 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
   checkAutoCompaction(options, where);
 
   return {
-    token: overrides.token ?? file?.token ?? DEFAULT_TOKEN,
+    token: overrides.token ?? file?.token ?? DEFAULT_CLUSTER_TOKEN,
     dir,
     members,
     secretFile: fromFlag(overrides.secretFile) ?? fromFile(file?.secretFile),

@@ -3,7 +3,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { StoreError } from "../base/errors.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Finding, findings } from "../health/checks.ts";
-import type { MemberVitals } from "../health/stats.ts";
+import type { MemberStats } from "../health/stats.ts";
 import { parseAddress } from "../transport/address.ts";
 import { Ended, EXIT, fail, typed } from "./exit.ts";
 import { type Globals, requireRunning, withClient } from "./globals.ts";
@@ -22,7 +22,7 @@ export async function examine(globals: Globals): Promise<void> {
 }
 
 /** The health issues, with commands that the user can run as shown. */
-function troubles(members: readonly MemberVitals[], asked?: readonly string[]): readonly Finding[] {
+function troubles(members: readonly MemberStats[], asked?: readonly string[]): readonly Finding[] {
   return findings(members, asked).map((found) => ({
     ...found,
     action: typed(found.action),
@@ -34,14 +34,14 @@ function troubles(members: readonly MemberVitals[], asked?: readonly string[]): 
  * Queries each endpoint, because a partitioned member sees the others as down. Returns the response in which the most
  * members are up.
  */
-async function bestView(globals: Globals): Promise<readonly MemberVitals[]> {
+async function bestView(globals: Globals): Promise<readonly MemberStats[]> {
   const views = await Promise.allSettled(
     globals.endpoints.map((endpoint) =>
       withClient(
         globals,
         async (client, call) => {
           await requireRunning(client, [endpoint], call);
-          return (await client.vitals(call)).members;
+          return (await client.stats(call)).members;
         },
         [endpoint],
       ),
@@ -53,7 +53,7 @@ async function bestView(globals: Globals): Promise<readonly MemberVitals[]> {
     const refusal = views.find((view) => view.status === "rejected" && !isSilence(view.reason));
     if (refusal?.status === "rejected") throw refusal.reason;
   }
-  const answering = (view: readonly MemberVitals[]): number => view.filter(({ now }) => now !== undefined).length;
+  const answering = (view: readonly MemberStats[]): number => view.filter(({ now }) => now !== undefined).length;
   return answers.sort((a, b) => answering(b) - answering(a))[0] ?? [];
 }
 
@@ -76,7 +76,7 @@ export async function follow(globals: Globals, count: number): Promise<void> {
       const { formatTop } = await import("./output.ts");
       const ended = AbortSignal.any([call.signal, quit.signal]);
       for (let times = 1; ; times++) {
-        const { members } = await client.vitals({ ...call, pastMs: PAST_MS });
+        const { members } = await client.stats({ ...call, pastMs: PAST_MS });
         const text = formatTop(members, troubles(members), stdout.columns);
         stdout.write(isScreen ? `${CLEAR}${text}` : text);
         if (times >= count) return;

@@ -45,7 +45,7 @@ export interface MemberFailed {
 }
 
 /**
- * The launcher's stop request. `handOver` is false for the last running member, because no member is left to take over
+ * The launcher's stop request. `transferLeadership` is false for the last running member, because no member is left to take over
  * leadership.
  */
 export interface StopMember {
@@ -141,7 +141,7 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     // needed.
     waiting.abort();
     const late = await opening.catch(() => undefined);
-    await late?.close({ handOver: false });
+    await late?.close({ transferLeadership: false });
     return;
   }
 
@@ -162,13 +162,13 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     });
   }
 
-  const end = await Promise.race([stopped.then((how) => ({ how })), node.onStopped.then((error) => ({ error }))]);
+  const end = await Promise.race([stopped.then((how) => ({ how })), node.closed.then((error) => ({ error }))]);
   if ("error" in end) {
     if (end.error !== undefined) throw end.error;
     return;
   }
   if (end.how.orphan === true) setTimeout(() => process.exit(1), ORPHAN_CLOSE_MS).unref();
-  await node.close({ handOver: end.how.handOver });
+  await node.close({ transferLeadership: end.how.handOver });
 }
 
 /**

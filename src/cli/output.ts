@@ -6,15 +6,15 @@ import Table from "cli-table3";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts";
-import type { HashAnswer, StatusAnswer } from "../client/client.ts";
-import type { WatchBatch, WatchEvent } from "../client/watch.ts";
+import type { HashKvResponse, StatusResponse } from "../client/client.ts";
+import type { WatchEvent, WatchResponse } from "../client/watch.ts";
 import type { Finding } from "../health/checks.ts";
-import type { MemberVitals, Sample } from "../health/stats.ts";
+import type { MemberStats, Sample } from "../health/stats.ts";
 import { keyValue, memberInfo } from "../protocol/common-messages.ts";
 import type { KeyValue, Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Permission, PermissionType } from "../protocol/permission.ts";
 import { LEVEL_COUNT_MAX, prefixEnd } from "../protocol/range.ts";
-import type { LevelEntry, MembersResult, Response } from "../protocol/responses.ts";
+import type { ChildEntry, MembersResult, Response } from "../protocol/responses.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import { fail } from "./exit.ts";
 import type { Format } from "./formats.ts";
@@ -99,7 +99,7 @@ function shownJson(response: Response, hex: boolean): Json {
 }
 
 /** In the simple format, a batch without events prints nothing. */
-export function formatWatch({ header, events }: WatchBatch, options: OutputOptions): string | Uint8Array {
+export function formatWatch({ header, events }: WatchResponse, options: OutputOptions): string | Uint8Array {
   return formatted(options, {
     simple: () => bytesOf(events.flatMap(eventLines), options.hex),
     // Go's field names. Go also prints the empty fields of this object (etcd-semantics 14.3).
@@ -265,7 +265,7 @@ const STATUS_HEAD = [
   ...["downgrade target version", "downgrade enabled"],
 ];
 
-function statusRow({ endpoint, answer }: EndpointAnswer<StatusAnswer>): Row {
+function statusRow({ endpoint, answer }: EndpointAnswer<StatusResponse>): Row {
   return [
     endpoint,
     formatId(answer.header.memberId),
@@ -286,7 +286,7 @@ function statusRow({ endpoint, answer }: EndpointAnswer<StatusAnswer>): Row {
   ];
 }
 
-export function formatStatuses(rows: readonly EndpointAnswer<StatusAnswer>[], options: OutputOptions): string {
+export function formatStatuses(rows: readonly EndpointAnswer<StatusResponse>[], options: OutputOptions): string {
   return formatted(options, {
     table: () => [STATUS_HEAD, ...rows.map(statusRow)],
     json: () =>
@@ -297,7 +297,7 @@ export function formatStatuses(rows: readonly EndpointAnswer<StatusAnswer>[], op
   });
 }
 
-export function formatHashes(rows: readonly EndpointAnswer<HashAnswer>[], options: OutputOptions): string {
+export function formatHashes(rows: readonly EndpointAnswer<HashKvResponse>[], options: OutputOptions): string {
   return formatted(options, {
     table: () => [
       ["endpoint", "hash", "hash_revision"],
@@ -328,7 +328,7 @@ export function formatHealth(rows: readonly EndpointHealth[], options: OutputOpt
 
 export function formatFindings(
   found: readonly Finding[],
-  members: readonly MemberVitals[],
+  members: readonly MemberStats[],
   options: OutputOptions,
 ): string {
   return formatted(options, {
@@ -361,14 +361,14 @@ function findingLines(found: readonly Finding[]): string {
     .join("");
 }
 
-function summary(members: readonly MemberVitals[]): string {
+function summary(members: readonly MemberStats[]): string {
   const leader = members.find(({ now }) => now?.isLeader === 1);
   const count = members.length === 1 ? "1 member" : `${members.length} members`;
   const leads = leader === undefined ? "which elect a leader now" : `${leader.member.name} leads`;
   return `${count}, ${leads}, revision ${newestOf(members)}`;
 }
 
-const newestOf = (members: readonly MemberVitals[]): number =>
+const newestOf = (members: readonly MemberStats[]): number =>
   Math.max(0, ...members.map(({ now }) => now?.revision ?? 0));
 
 const TOP_HEAD = [
@@ -378,7 +378,7 @@ const TOP_HEAD = [
 
 /** A table of the members, with the health issues below it. `columns` is the width of the terminal. */
 export function formatTop(
-  members: readonly MemberVitals[],
+  members: readonly MemberStats[],
   found: readonly Finding[],
   columns: number = Infinity,
 ): string {
@@ -398,11 +398,11 @@ export function formatTop(
       String(now.revision),
       String(newest - now.revision),
       each(({ revision }) => revision),
-      ...[now.writeP99Us, now.fsyncP99Us, now.loopDelayP99Us].map(ms),
+      ...[now.writeP99Us, now.fsyncP99Us, now.eventLoopDelayP99Us].map(ms),
       `${each(({ cpuMs }) => cpuMs / 10)} %`,
       humanBytes(now.memoryBytes),
       humanBytes(now.dbSizeBytes),
-      String(now.openFiles),
+      String(now.openFds),
     ];
   });
   const wide = table(TOP_HEAD, rows);
@@ -427,7 +427,7 @@ function upright(rows: readonly (readonly string[])[], columns: number): string 
 // --- key tree ---
 
 /** A folder or a key, with the folders and keys below it. */
-export interface Branch extends LevelEntry {
+export interface Branch extends ChildEntry {
   readonly below: readonly Branch[];
   /** True if `below` is truncated. */
   readonly more: boolean;

@@ -1,10 +1,10 @@
 /**
- * The settings that flags, environment variables and `cluster.config.json` have in common: `heartbeatMs` in the file is
+ * The settings that flags, environment variables and `cluster.config.json` have in common: `heartbeatIntervalMs` in the file is
  * `--heartbeat-ms` and QUORATE_HEARTBEAT_MS.
  */
 import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../node/tls.ts";
-import { PAGE_MODES, type PageMode } from "../protocol/request-table.ts";
+import { PAGE_MODES, type UiMode } from "../protocol/request-table.ts";
 import type { StaticMember } from "../replica/options.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/background/compactor.ts";
 import { commaList, type QuorateCommand, wholeNumber } from "./globals.ts";
@@ -13,7 +13,7 @@ export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
 export const NUMBERS = {
-  heartbeatMs: "milliseconds between two heartbeats of the leader (100)",
+  heartbeatIntervalMs: "milliseconds between two heartbeats of the leader (100)",
   electionTimeoutMs: "milliseconds without a leader until a member campaigns (1000)",
   maxRequestBytes: "largest request in bytes (1572864)",
   maxTxnOps: "most operations in one transaction (128)",
@@ -24,10 +24,10 @@ export const NUMBERS = {
   maxClientMemoryBytes: "memory in bytes for all client connections together (1073741824)",
   authTokenTtlMs: "milliseconds for which a user's login is valid (until the password changes)",
   watchProgressIntervalMs: "milliseconds between two progress notifications of a watch without events (600000)",
-  quotaBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
+  quotaBackendBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
 } as const;
 /** The minimum of each setting, if it is not 1. */
-export const LEAST: Readonly<Record<string, number>> = { quotaBytes: -1, watchProgressIntervalMs: 100 };
+export const LEAST: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
 /** PEM files, under etcd's names. */
 export const TLS_FILES = {
   certFile: "certificate for addresses that begin with wss:// or https://",
@@ -55,7 +55,7 @@ export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NU
   readonly allowedOrigins?: readonly string[] | undefined;
   readonly logLevel?: LogLevel | undefined;
   readonly etcdApi?: boolean | undefined;
-  readonly ui?: PageMode | undefined;
+  readonly ui?: UiMode | undefined;
   readonly autoCompactionMode?: AutoCompactionMode | undefined;
   readonly autoCompactionRetention?: string | number | undefined;
 }

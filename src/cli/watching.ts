@@ -3,7 +3,7 @@ import { createInterface } from "node:readline";
 import { CommanderError } from "commander";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import type { Watch, WatchBatch } from "../client/watch.ts";
+import type { Watch, WatchResponse } from "../client/watch.ts";
 import { CommandError, Ended, EXIT, fail, reasonOf, textOf } from "./exit.ts";
 import { addWatchFlags, parseTyped, type WatchFlags } from "./flags.ts";
 import { afterDashes, type CallLimits, type Globals, reach, variable, withClient } from "./globals.ts";
@@ -139,7 +139,7 @@ async function follow(globals: Globals, watch: Watch, run: readonly string[], si
 }
 
 /** Runs the command once for each event, sequentially. */
-async function runFor({ header, events }: WatchBatch, words: readonly string[], signal: AbortSignal): Promise<void> {
+async function runFor({ header, events }: WatchResponse, words: readonly string[], signal: AbortSignal): Promise<void> {
   for (const { type, kv } of events) {
     const result = await runWith(words, kv.value, {
       ETCD_WATCH_REVISION: String(header.revision),

@@ -7,7 +7,7 @@ import { CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { memberShape } from "./members.ts";
 
 /** The alarms that a call listed, raised or disarmed. */
-export interface AlarmsAnswer {
+export interface AlarmResponse {
   readonly header: ResponseHeader;
   readonly alarms: readonly Alarm[];
 }
@@ -35,7 +35,7 @@ export class Alarms {
   }
 
   /** Lists the active alarms. Linearizable. */
-  async list(options: RequestOptions = {}): Promise<AlarmsAnswer> {
+  async list(options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
     return this.#ask({ kind: "alarm", action: "get" }, options);
   }
@@ -44,7 +44,7 @@ export class Alarms {
    * Raises an alarm manually. If you raise "nospace" for a member that has space, the member disarms the alarm within
    * seconds.
    */
-  async activate(alarm: Alarm, options: RequestOptions = {}): Promise<AlarmsAnswer> {
+  async activate(alarm: Alarm, options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
     check(ALARM, alarm, "alarm");
     return this.#ask({ kind: "alarm", action: "activate", ...pick(alarm) }, options);
@@ -58,7 +58,7 @@ export class Alarms {
    * await client.compact(revision, { physical: true });
    * await client.alarms.disarm();
    */
-  async disarm(alarm?: Alarm | undefined, options: RequestOptions = {}): Promise<AlarmsAnswer> {
+  async disarm(alarm?: Alarm | undefined, options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
     if (alarm !== undefined) check(ALARM, alarm, "alarm");
     if (alarm !== undefined) return this.#ask({ kind: "alarm", action: "deactivate", ...pick(alarm) }, options);
@@ -73,7 +73,7 @@ export class Alarms {
     return { header, alarms: released };
   }
 
-  async #ask(request: AlarmRequest, options: RequestOptions): Promise<AlarmsAnswer> {
+  async #ask(request: AlarmRequest, options: RequestOptions): Promise<AlarmResponse> {
     const { header, result } = await this.#send(request, options);
     return { header, alarms: result.alarms.map(printable) };
   }

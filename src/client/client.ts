@@ -6,7 +6,7 @@ import { badConfig, FAILURES, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, count, flag, integer, isObject, object, type Shape, shape, text } from "../base/validate.ts";
-import { type MemberVitals, named } from "../health/stats.ts";
+import { type MemberStats, named } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { type Channel, CLOSED } from "../protocol/channel.ts";
@@ -50,15 +50,15 @@ export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "d
 }
 
 /** The response of `client.status()`. */
-export type StatusAnswer = StatusResult & { readonly header: ResponseHeader };
-/** The response of `client.vitals()`. */
-export interface VitalsAnswer {
+export type StatusResponse = StatusResult & { readonly header: ResponseHeader };
+/** The response of `client.stats()`. */
+export interface StatsResponse {
   readonly header: ResponseHeader;
   /** Sorted by id. */
-  readonly members: readonly MemberVitals[];
+  readonly members: readonly MemberStats[];
 }
 /** The response of `client.hashKv()`. */
-export type HashAnswer = HashKvResult & { readonly header: ResponseHeader };
+export type HashKvResponse = HashKvResult & { readonly header: ResponseHeader };
 
 const TIMEOUT_MS = 5_000;
 const DIAL_TIMEOUT_MS = 2_000;
@@ -66,7 +66,7 @@ const DIAL_TIMEOUT_MS = 2_000;
 const SNAPSHOT_PART_MS = 30_000;
 const COMPACT_OPTIONS: Shape<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
 const HASH_OPTIONS: Shape<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
-const VITALS_OPTIONS: Shape<NonNullable<Parameters<Client["vitals"]>[0]>> = object({ ...CALL, pastMs: count });
+const STATS_OPTIONS: Shape<NonNullable<Parameters<Client["stats"]>[0]>> = object({ ...CALL, pastMs: count });
 const REQUEST: Shape<Request> = shape(
   "an object with a kind",
   (value) => isObject(value) && typeof value.kind === "string",
@@ -245,7 +245,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * Returns the status of the member at `endpoint`: its version, its size, its leader and its last applied log index.
    * The call does not fail over to another member.
    */
-  async status(endpoint: string, options: RequestOptions = {}): Promise<StatusAnswer> {
+  async status(endpoint: string, options: RequestOptions = {}): Promise<StatusResponse> {
     check(CALL_OPTIONS, options);
     const { header, result } = await this.#ask(endpoint, { kind: "status" }, options);
     return printable({ header, ...result });
@@ -257,12 +257,12 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * member's samples from that period, up to an hour.
    *
    * @example
-   * const { members } = await client.vitals();
+   * const { members } = await client.stats();
    * for (const { member, now, error } of members) console.log(member.name, now?.revision ?? error);
    */
-  async vitals(options: RequestOptions & { readonly pastMs?: number | undefined } = {}): Promise<VitalsAnswer> {
-    check(VITALS_OPTIONS, options);
-    const { header, result } = await this.send({ kind: "vitals", pastMs: options.pastMs }, options);
+  async stats(options: RequestOptions & { readonly pastMs?: number | undefined } = {}): Promise<StatsResponse> {
+    check(STATS_OPTIONS, options);
+    const { header, result } = await this.send({ kind: "stats", pastMs: options.pastMs }, options);
     return { header, members: named(result).map(printable) };
   }
 
@@ -274,7 +274,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   async hashKv(
     endpoint: string,
     options: RequestOptions & { readonly revision?: number | undefined } = {},
-  ): Promise<HashAnswer> {
+  ): Promise<HashKvResponse> {
     check(HASH_OPTIONS, options);
     const { header, result } = await this.#ask(endpoint, { kind: "hashKv", revision: options.revision }, options);
     return { header, ...result };

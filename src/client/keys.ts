@@ -15,32 +15,32 @@ import { Admission, type AdmissionLimits } from "./admission.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
+  CHILDREN_OPTIONS,
+  type ChildrenOptions,
+  type ChildrenResponse,
+  childrenRequest,
   DELETE_OPTIONS,
   type DeleteOptions,
-  type DeleteResult,
+  type DeleteResponse,
   deleteRequest,
   deleteResult,
   GET_OPTIONS,
   type GetOptions,
-  type GetResult,
-  LEVEL_OPTIONS,
-  type LevelAnswer,
-  type LevelOptions,
+  type GetResponse,
+  getResponse,
   LIST_OPTIONS,
   type ListOptions,
-  levelRequest,
   PUT_OPTIONS,
   type PutOptions,
-  type PutOutcome,
-  putOutcome,
+  type PutResponse,
   putRequest,
+  putResponse,
   READ_OPTIONS,
   type ReadOptions,
   type RequestOptions,
   rangeRequest,
   type StoredKeyValue,
   selection,
-  stampedGet,
   storedKeyValues,
   type TtlOptions,
 } from "./kv.ts";
@@ -119,11 +119,11 @@ export abstract class Keys {
    * const { kvs } = await client.get("jobs/", { prefix: true, limit: 10 });
    * for (const kv of kvs) console.log(kv.keyText(), kv.json());
    */
-  async get(key: string | Uint8Array, options: GetOptions & RequestOptions = {}): Promise<GetResult> {
+  async get(key: string | Uint8Array, options: GetOptions & RequestOptions = {}): Promise<GetResponse> {
     check(GET_OPTIONS, options);
     const request = rangeRequest(key, options);
     const { header, result } = this.answerNow(request, options) ?? (await this.send(request, options));
-    return stampedGet(header, result);
+    return getResponse(header, result);
   }
 
   /**
@@ -135,12 +135,15 @@ export abstract class Keys {
    * `COMPACTED`, `FUTURE_REVISION`, `INVALID_REQUEST`, `TIMEOUT`, `UNAVAILABLE`.
    *
    * @example
-   * const { entries } = await client.level("jobs/");
+   * const { entries } = await client.children("jobs/");
    * for (const { key, isFolder, count } of entries) console.log(new TextDecoder().decode(key), isFolder ? count : "");
    */
-  async level(prefix: string | Uint8Array, options: LevelOptions & RequestOptions = {}): Promise<LevelAnswer> {
-    check(LEVEL_OPTIONS, options);
-    const { header, result } = await this.send(levelRequest(prefix, options), options);
+  async children(
+    prefix: string | Uint8Array,
+    options: ChildrenOptions & RequestOptions = {},
+  ): Promise<ChildrenResponse> {
+    check(CHILDREN_OPTIONS, options);
+    const { header, result } = await this.send(childrenRequest(prefix, options), options);
     return {
       header,
       entries: result.entries.map((entry) => printable({ ...entry, key: unshared(entry.key) })),
@@ -220,7 +223,7 @@ export abstract class Keys {
     key: string | Uint8Array,
     value: string | Uint8Array,
     options: PutOptions & TtlOptions & RequestOptions = {},
-  ): Promise<PutOutcome> {
+  ): Promise<PutResponse> {
     // Not `async`, for speed: applications issue hundreds of thousands of puts.
     let sending: Promise<Response<PutResult>>;
     try {
@@ -231,7 +234,7 @@ export abstract class Keys {
     } catch (error) {
       return Promise.reject(error);
     }
-    return sending.then(putOutcome);
+    return sending.then(putResponse);
   }
 
   /**
@@ -244,7 +247,7 @@ export abstract class Keys {
     key: Uint8Array,
     value: Uint8Array,
     { ttl: _, signal, timeoutMs, ...options }: PutOptions & TtlOptions & RequestOptions,
-  ): Promise<PutOutcome> {
+  ): Promise<PutResponse> {
     if (options.lease !== undefined || options.ignoreLease === true) {
       throw malformedRequest("`ttl` cannot be set with `lease` or `ignoreLease`");
     }
@@ -298,7 +301,7 @@ export abstract class Keys {
    * @example
    * const { deleted } = await client.delete("jobs/", { prefix: true });
    */
-  async delete(key: string | Uint8Array, options: DeleteOptions & RequestOptions = {}): Promise<DeleteResult> {
+  async delete(key: string | Uint8Array, options: DeleteOptions & RequestOptions = {}): Promise<DeleteResponse> {
     check(DELETE_OPTIONS, options);
     const { header, result } = await this.send(deleteRequest(key, options), options);
     return { header, ...deleteResult(result) };
@@ -351,7 +354,7 @@ export abstract class Keys {
   async getAndWatch(
     key: string | Uint8Array,
     options: GetAndWatchOptions = {},
-  ): Promise<GetResult & { readonly watch: Watch }> {
+  ): Promise<GetResponse & { readonly watch: Watch }> {
     check(GET_AND_WATCH_OPTIONS, options);
     const { prefix: _, fromKey: __, timeoutMs, ...watching } = options;
     const { signal } = options;

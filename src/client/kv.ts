@@ -21,8 +21,14 @@ import {
 } from "../base/validate.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import { prefixEnd, ZERO } from "../protocol/range.ts";
-import type { DeleteRangeRequest, LevelRequest, PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";
-import type { DeleteRangeResult, LevelEntry, PutResult, RangeResult, Response } from "../protocol/responses.ts";
+import type {
+  ChildrenRequest,
+  DeleteRangeRequest,
+  PutRequest,
+  RangeRequest,
+  SortTarget,
+} from "../protocol/requests.ts";
+import type { ChildEntry, DeleteRangeResult, PutResult, RangeResult, Response } from "../protocol/responses.ts";
 
 /** The options that every call accepts. */
 export interface RequestOptions {
@@ -99,11 +105,11 @@ const GET: Fields<GetOptions> = {
 export const GET_OPTIONS: Shape<GetOptions & RequestOptions> = object({ ...GET, ...CALL });
 export const GET_OP_OPTIONS: Shape<GetOptions> = object(GET);
 
-export interface LevelOptions {
+export interface ChildrenOptions {
   /** The delimiter at the end of a folder name. Default `/`. */
   readonly separator?: string | Uint8Array | undefined;
   /** Returns only entries after this key. For the next page, pass the key of the last entry. */
-  readonly after?: string | Uint8Array | undefined;
+  readonly startAfter?: string | Uint8Array | undefined;
   /** Returns at most this many entries; `more` says whether there are others. Default and maximum: 1,000. */
   readonly limit?: number | undefined;
   /** Reads the store as of this revision. Default: the current revision. */
@@ -115,9 +121,9 @@ export interface LevelOptions {
   readonly serializable?: boolean | undefined;
 }
 
-export const LEVEL_OPTIONS: Shape<LevelOptions & RequestOptions> = object({
+export const CHILDREN_OPTIONS: Shape<ChildrenOptions & RequestOptions> = object({
   separator: textOrBytes,
-  after: textOrBytes,
+  startAfter: textOrBytes,
   limit: integer,
   revision: integer,
   serializable: flag,
@@ -251,16 +257,16 @@ interface Stamped {
   readonly header: ResponseHeader;
 }
 /** The response of `client.get()`. */
-export interface GetResult extends GetOpResult, Stamped {}
+export interface GetResponse extends GetOpResult, Stamped {}
 /** The response of `client.put()`. */
-export interface PutOutcome extends PutOpResult, Stamped {}
+export interface PutResponse extends PutOpResult, Stamped {}
 /** The response of `client.delete()`. */
-export interface DeleteResult extends DeleteOpResult, Stamped {}
+export interface DeleteResponse extends DeleteOpResult, Stamped {}
 
-/** The response of `client.level()`. */
-export interface LevelAnswer extends Stamped {
+/** The response of `client.children()`. */
+export interface ChildrenResponse extends Stamped {
   /** Folders and keys together, in byte order. */
-  readonly entries: readonly LevelEntry[];
+  readonly entries: readonly ChildEntry[];
   /** True if `limit` cut off some of the entries. */
   readonly more: boolean;
 }
@@ -332,13 +338,13 @@ export function rangeRequest(key: string | Uint8Array, options: GetOptions): Ran
   return request;
 }
 
-export function levelRequest(prefix: string | Uint8Array, options: LevelOptions): LevelRequest {
-  const { separator = "/", after = EMPTY, limit, revision, serializable } = options;
+export function childrenRequest(prefix: string | Uint8Array, options: ChildrenOptions): ChildrenRequest {
+  const { separator = "/", startAfter: after = EMPTY, limit, revision, serializable } = options;
   return {
-    kind: "level",
+    kind: "children",
     prefix: bytesOf(prefix, "prefix"),
     separator: bytesOf(separator, "separator"),
-    after: bytesOf(after, "key"),
+    startAfter: bytesOf(after, "key"),
     limit,
     revision,
     serializable,
@@ -365,7 +371,7 @@ export function getResult({ revision, kvs, more, count }: RangeResult): GetOpRes
   return { kind: "get", revision, kvs: storedKeyValues(kvs), more, count };
 }
 
-export function stampedGet(header: ResponseHeader, { revision, kvs, more, count }: RangeResult): GetResult {
+export function getResponse(header: ResponseHeader, { revision, kvs, more, count }: RangeResult): GetResponse {
   return { header, kind: "get", revision, kvs: storedKeyValues(kvs), more, count };
 }
 
@@ -382,7 +388,7 @@ export function putResult(result: PutResult): PutOpResult {
     : { kind: "put", revision, prevKv: new StoredKeyValue(prevKv) };
 }
 
-export function putOutcome({ header, result }: Response<PutResult>): PutOutcome {
+export function putResponse({ header, result }: Response<PutResult>): PutResponse {
   // Not `...putResult(result)`: a spread costs more than the rest of this function.
   if (result.prevKv === undefined) return { header, kind: "put", revision: result.revision };
   return { header, ...putResult(result) };

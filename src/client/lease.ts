@@ -12,7 +12,7 @@ import type { LeaseDetails, Response, ResultOf } from "../protocol/responses.ts"
 import { CALL, CALL_OPTIONS, leaseShape, type RequestOptions } from "./kv.ts";
 
 /** The response of `client.lease.grant()`. */
-export interface LeaseAnswer {
+export interface LeaseGrantResponse {
   readonly header: ResponseHeader;
   readonly id: LeaseId;
   /** The time to live in seconds. The server may have raised it above the requested TTL. */
@@ -20,7 +20,7 @@ export interface LeaseAnswer {
 }
 
 /** The response to one keep-alive. */
-export interface KeepAliveAnswer extends LeaseAnswer {
+export interface LeaseKeepAliveResponse extends LeaseGrantResponse {
   /**
    * The lease is guaranteed to live until this time, in milliseconds on the client's monotonic clock. It is the time
    * when the keep-alive was sent, plus the TTL.
@@ -35,7 +35,7 @@ export interface KeepAliveOptions {
    * The TTL and deadline of the latest grant or keep-alive, if you know them. They apply until the first response
    * arrives.
    */
-  readonly since?: Pick<KeepAliveAnswer, "ttl" | "deadline"> | undefined;
+  readonly since?: Pick<LeaseKeepAliveResponse, "ttl" | "deadline"> | undefined;
 }
 
 const GRANT_OPTIONS: Shape<RequestOptions & { readonly id?: LeaseId | undefined }> = object({
@@ -52,7 +52,7 @@ const KEEP_ALIVE_OPTIONS: Shape<KeepAliveOptions> = object({
 });
 
 /** The response of `client.lease.timeToLive()`. */
-export interface TimeToLiveAnswer extends LeaseAnswer {
+export interface LeaseTimeToLiveResponse extends LeaseGrantResponse {
   /** The remaining TTL in whole seconds. 0 or less if the lease is overdue, and -1 if it does not exist. */
   readonly ttl: number;
   /** The granted TTL in seconds. 0 if the lease does not exist. */
@@ -62,23 +62,23 @@ export interface TimeToLiveAnswer extends LeaseAnswer {
 }
 
 /** The response of `client.lease.list()`. */
-export interface LeaseListAnswer {
+export interface LeaseListResponse {
   readonly header: ResponseHeader;
   /** The ids of all leases, in ascending order. */
   readonly leases: readonly LeaseId[];
 }
 
 export interface LeaseDetailsOptions {
-  /** The sort order. Default `"id"`. With `"end"`, the leases that expire soonest come first. */
-  readonly by?: "id" | "end" | undefined;
+  /** The sort order. Default `"id"`. With `"expiry"`, the leases that expire soonest come first. */
+  readonly by?: "id" | "expiry" | undefined;
   /** Returns only leases with a higher id than this one. */
-  readonly after?: LeaseId | undefined;
+  readonly startAfter?: LeaseId | undefined;
   /** The maximum number of leases to return. Default and maximum: 1,000. */
   readonly limit?: number | undefined;
 }
 
 /** The response of `client.lease.details()`. */
-export interface LeaseDetailsAnswer {
+export interface LeaseDetailsResponse {
   readonly header: ResponseHeader;
   readonly leases: readonly LeaseDetails[];
   /** True if there are more leases than this response contains. */
@@ -88,7 +88,7 @@ export interface LeaseDetailsAnswer {
 const DETAILS_OPTIONS: Shape<LeaseDetailsOptions & RequestOptions> = object({
   ...CALL,
   by: oneOf({ id: true, end: true }),
-  after: leaseShape,
+  startAfter: leaseShape,
   limit: integer,
 });
 
@@ -122,7 +122,10 @@ export class Leases {
    * const { id } = await client.lease.grant(30);
    * await client.put("services/7", "10.0.0.7:80", { lease: id });
    */
-  async grant(ttl: number, options: RequestOptions & { readonly id?: LeaseId | undefined } = {}): Promise<LeaseAnswer> {
+  async grant(
+    ttl: number,
+    options: RequestOptions & { readonly id?: LeaseId | undefined } = {},
+  ): Promise<LeaseGrantResponse> {
     check(GRANT_OPTIONS, options);
     check(integer, ttl, "ttl");
     const { header, result } = await this.#host.send({ kind: "leaseGrant", ttl, id: options.id }, options);
@@ -140,7 +143,7 @@ export class Leases {
   /**
    * Renews a lease once, which restores its full TTL. Throws `LEASE_NOT_FOUND` if the lease has expired or was revoked.
    */
-  async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<KeepAliveAnswer> {
+  async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<LeaseKeepAliveResponse> {
     check(CALL_OPTIONS, options);
     check(leaseShape, id, "id");
     const sentAt = this.#host.clock.now();
@@ -173,7 +176,7 @@ export class Leases {
   async timeToLive(
     id: LeaseId,
     options: RequestOptions & { readonly keys?: boolean | undefined } = {},
-  ): Promise<TimeToLiveAnswer> {
+  ): Promise<LeaseTimeToLiveResponse> {
     check(TIME_TO_LIVE_OPTIONS, options);
     check(leaseShape, id, "id");
     const { header, result } = await this.#host.send({ kind: "leaseTimeToLive", id, keys: options.keys }, options);
@@ -182,18 +185,18 @@ export class Leases {
 
   /**
    * Lists leases with their remaining TTL and their number of attached keys. One call returns at most 1,000 leases,
-   * sorted by id. For the next page, pass the last id as `after`. With `by: "end"`, the leases that expire soonest come
-   * first, and `after` is not supported. A user sees its own leases, and those with a key that it has permission to
+   * sorted by id. For the next page, pass the last id as `startAfter`. With `by: "expiry"`, the leases that expire soonest come
+   * first, and `startAfter` is not supported. A user sees its own leases, and those with a key that it has permission to
    * read.
    *
    * @example
-   * const { leases } = await client.lease.details({ by: "end", limit: 10 });
+   * const { leases } = await client.lease.details({ by: "expiry", limit: 10 });
    * for (const { id, ttl, keys } of leases) console.log(id, ttl, keys);
    */
-  async details(options: LeaseDetailsOptions & RequestOptions = {}): Promise<LeaseDetailsAnswer> {
+  async details(options: LeaseDetailsOptions & RequestOptions = {}): Promise<LeaseDetailsResponse> {
     check(DETAILS_OPTIONS, options);
-    const { by, after, limit } = options;
-    const { header, result } = await this.#host.send({ kind: "leases", by, after, limit }, options);
+    const { by, startAfter, limit } = options;
+    const { header, result } = await this.#host.send({ kind: "leases", by, startAfter, limit }, options);
     return { header, leases: result.leases.map(printable), more: result.more };
   }
 
@@ -201,7 +204,7 @@ export class Leases {
    * Lists all leases known to the responding member. A user sees its own leases, and those with a key that it has
    * permission to read.
    */
-  async list(options: RequestOptions = {}): Promise<LeaseListAnswer> {
+  async list(options: RequestOptions = {}): Promise<LeaseListResponse> {
     check(CALL_OPTIONS, options);
     const { header, result } = await this.#host.send({ kind: "leaseList", onlyReadable: true }, options);
     return printable({ header, leases: result.leases });
@@ -221,7 +224,7 @@ const RETRY_MS = 500;
  * A running keep-alive of a lease, returned by `client.lease.keepAlive()`. Read its responses with `for await`. Leaving
  * the loop, `close()` and `await using` stop the renewals.
  */
-export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncDisposable {
+export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>, AsyncDisposable {
   readonly id: LeaseId;
   /**
    * Resolves when the renewals have stopped: with the error (`CANCELLED` if `signal` aborted), or with `undefined` if
@@ -234,8 +237,8 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
   /** Fires at the deadline. */
   #overdue: Timer | undefined;
   /** The latest response, until `next()` returns it. */
-  #newest: KeepAliveAnswer | undefined;
-  readonly #takers: Deferred<IteratorResult<KeepAliveAnswer, undefined>>[] = [];
+  #newest: LeaseKeepAliveResponse | undefined;
+  readonly #takers: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
   #end: { readonly reason: unknown } | undefined;
   #reported = false;
 
@@ -271,8 +274,8 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
   }
 
   /** Waits for the next renewal. */
-  next(): Promise<IteratorResult<KeepAliveAnswer, undefined>> {
-    const taker = deferred<IteratorResult<KeepAliveAnswer, undefined>>();
+  next(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
+    const taker = deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>();
     const value = this.#newest;
     this.#newest = undefined;
     if (value !== undefined) taker.resolve({ done: false, value });
@@ -281,7 +284,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
     return taker.promise.catch(throwForCaller);
   }
 
-  async return(): Promise<IteratorResult<KeepAliveAnswer, undefined>> {
+  async return(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
     this.#stop.abort();
     await this.ended;
     this.#reported = true;
@@ -303,7 +306,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
   }
 
   /** The first `next()` after the renewals stop rejects with the error. Later calls return `done`. */
-  #tellEnd(taker: Deferred<IteratorResult<KeepAliveAnswer, undefined>>): void {
+  #tellEnd(taker: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
     const reason = this.#end?.reason;
     if (this.#reported || reason === undefined) {
       taker.resolve({ done: true, value: undefined });
@@ -313,7 +316,7 @@ export class KeepAlive implements AsyncIterableIterator<KeepAliveAnswer>, AsyncD
     taker.reject(reason);
   }
 
-  #deliver(answer: KeepAliveAnswer): void {
+  #deliver(answer: LeaseKeepAliveResponse): void {
     const taker = this.#takers.shift();
     if (taker === undefined) this.#newest = answer;
     else taker.resolve({ done: false, value: answer });

@@ -7,14 +7,14 @@ import type { MembersResult, Response } from "../protocol/responses.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 
 /** The member list after the call. */
-export interface MembersAnswer {
+export interface MemberListResponse {
   readonly header: ResponseHeader;
   /** All members. The name of a member that has never started is empty. */
   readonly members: readonly Member[];
 }
 
 /** The response of `client.members.add()`. */
-export interface MemberAddAnswer extends MembersAnswer {
+export interface MemberAddResponse extends MemberListResponse {
   /** The new member. Start it with `join` and the same peer address. */
   readonly member: Member;
 }
@@ -49,7 +49,9 @@ export class Members {
    * Lists the members. Linearizable by default. With `linearizable: false`, the member returns its local list, which
    * may be stale.
    */
-  async list(options: RequestOptions & { readonly linearizable?: boolean | undefined } = {}): Promise<MembersAnswer> {
+  async list(
+    options: RequestOptions & { readonly linearizable?: boolean | undefined } = {},
+  ): Promise<MemberListResponse> {
     check(LIST_OPTIONS, options);
     return this.#ask({ kind: "memberList", linearizable: options.linearizable ?? true }, options);
   }
@@ -67,7 +69,7 @@ export class Members {
   async add(
     peerUrls: readonly string[],
     options: RequestOptions & { readonly isLearner?: boolean | undefined } = {},
-  ): Promise<MemberAddAnswer> {
+  ): Promise<MemberAddResponse> {
     check(ADD_OPTIONS, options);
     check(URLS, peerUrls, "peerUrls");
     const request = { kind: "memberAdd", peerUrls: [...peerUrls], isLearner: options.isLearner } as const;
@@ -80,7 +82,7 @@ export class Members {
    * Removes a member. If it is running, it shuts itself down. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_ENOUGH_STARTED`,
    * `UNHEALTHY`.
    */
-  async remove(id: MemberId, options: RequestOptions = {}): Promise<MembersAnswer> {
+  async remove(id: MemberId, options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
     check(memberShape, id, "id");
     return this.#ask({ kind: "memberRemove", id }, options);
@@ -90,7 +92,7 @@ export class Members {
    * Updates the peer URLs at which the other members reach a member. Throws `MEMBER_NOT_FOUND`, `MEMBER_BAD_URLS`,
    * `PEER_URL_EXISTS`.
    */
-  async update(id: MemberId, peerUrls: readonly string[], options: RequestOptions = {}): Promise<MembersAnswer> {
+  async update(id: MemberId, peerUrls: readonly string[], options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
     check(memberShape, id, "id");
     check(URLS, peerUrls, "peerUrls");
@@ -98,13 +100,13 @@ export class Members {
   }
 
   /** Promotes a learner to a voter. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_LEARNER`, `MEMBER_LEARNER_NOT_READY`. */
-  async promote(id: MemberId, options: RequestOptions = {}): Promise<MembersAnswer> {
+  async promote(id: MemberId, options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
     check(memberShape, id, "id");
     return this.#ask({ kind: "memberPromote", id }, options);
   }
 
-  async #ask(request: MembersRequest, options: RequestOptions): Promise<MembersAnswer> {
+  async #ask(request: MembersRequest, options: RequestOptions): Promise<MemberListResponse> {
     const { header, result } = await this.#send(request, options);
     return { header, members: result.members.map(printable) };
   }

@@ -5,12 +5,12 @@ import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import {
   bytesOf,
   type DeleteOptions,
-  type DeleteResult,
+  type DeleteResponse,
   type GetOptions,
-  type GetResult,
+  type GetResponse,
   type ListOptions,
   type PutOptions,
-  type PutOutcome,
+  type PutResponse,
   type ReadOptions,
   type RequestOptions,
   type StoredKeyValue,
@@ -27,7 +27,7 @@ import type { GetAndWatchOptions, Watch, WatchOptions } from "./watch.ts";
  * can pass a `Client` or a `Namespace`.
  */
 export interface ClientView {
-  get(key: string | Uint8Array, options?: GetOptions & RequestOptions): Promise<GetResult>;
+  get(key: string | Uint8Array, options?: GetOptions & RequestOptions): Promise<GetResponse>;
   getText(key: string | Uint8Array, options?: ReadOptions): Promise<string | undefined>;
   getJson<T = unknown>(
     key: string | Uint8Array,
@@ -39,11 +39,11 @@ export interface ClientView {
     key: string | Uint8Array,
     value: string | Uint8Array,
     options?: PutOptions & TtlOptions & RequestOptions,
-  ): Promise<PutOutcome>;
-  delete(key: string | Uint8Array, options?: DeleteOptions & RequestOptions): Promise<DeleteResult>;
+  ): Promise<PutResponse>;
+  delete(key: string | Uint8Array, options?: DeleteOptions & RequestOptions): Promise<DeleteResponse>;
   txn(options?: RequestOptions): Txn;
   watch(key: string | Uint8Array, options?: WatchOptions): Watch;
-  getAndWatch(key: string | Uint8Array, options?: GetAndWatchOptions): Promise<GetResult & { readonly watch: Watch }>;
+  getAndWatch(key: string | Uint8Array, options?: GetAndWatchOptions): Promise<GetResponse & { readonly watch: Watch }>;
   readonly lease: Leases;
   /** Returns a namespace: a view of the keys that start with `prefix`. */
   namespace(prefix: string | Uint8Array): ClientView;

@@ -30,7 +30,7 @@ export interface SnapshotInfo {
   /** The snapshot contains the store as of this revision. */
   readonly revision: Revision;
   /** The estimated size of the snapshot in bytes: the size of the member's database on disk. */
-  readonly aboutBytes: number;
+  readonly estimatedBytes: number;
   /** The version of quorate that the member runs. */
   readonly version: string;
 }
@@ -129,11 +129,11 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   async #open(): Promise<SnapshotPart> {
     try {
       const [channel, part] = await this.#host.open();
-      const { revision, aboutBytes, version, session } = part.result;
+      const { revision, estimatedBytes, version, session } = part.result;
       this.#channel = channel;
       this.#session = session;
       if (this.#ended) this.#forget();
-      this.#opened.resolve({ header: part.header, revision, aboutBytes, version });
+      this.#opened.resolve({ header: part.header, revision, estimatedBytes, version });
       return part;
     } catch (error) {
       this.#opened.reject(error);

@@ -56,7 +56,7 @@ export type TxnOpResult<S extends readonly Op[], F extends readonly Op[]> =
   | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: false; readonly results: ResultsOf<F> };
 
 /** The response of `commit()`. */
-export type TxnOutcome<S extends readonly Op[], F extends readonly Op[]> = TxnOpResult<S, F> & {
+export type TxnResponse<S extends readonly Op[], F extends readonly Op[]> = TxnOpResult<S, F> & {
   readonly header: ResponseHeader;
 };
 
@@ -197,7 +197,7 @@ export class Txn<
    * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS`, `TOO_MANY_KEYS` and `DUPLICATE_KEY`.
    * After an error, nothing has changed, unless its `outcome` says otherwise.
    */
-  async commit(): Promise<TxnOutcome<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
+  async commit(): Promise<TxnResponse<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
     const { compares = [], success = [], failure = [] } = this.#parts;
     const { header, result } = await this.#commit(txnRequest(compares, success, failure));
     return printable({ header, ...(txnResult(result) as TxnOpResult<S, F> & { readonly succeeded: true }) });

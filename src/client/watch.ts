@@ -11,7 +11,7 @@ import { TimeSlice } from "../platform/time-slice.ts";
 import { type Channel, CLOSED, type WatchStream } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ZERO } from "../protocol/range.ts";
-import type { WatchCreate, WatchResponse, WireEvent } from "../protocol/watch.ts";
+import type { WatchCreate, WireEvent, WireWatchResponse } from "../protocol/watch.ts";
 import { mayReconnect } from "./endpoints.ts";
 import { CALL, type RangeSelection, type RequestOptions, SELECTION, StoredKeyValue, selection } from "./kv.ts";
 import { prefixed, strippedEvent } from "./prefix.ts";
@@ -86,7 +86,7 @@ export interface WatchEvent {
 }
 
 /** All events of one or more revisions. A revision is never split across two responses. */
-export interface WatchBatch {
+export interface WatchResponse {
   /**
    * Identifies the member that sent the response. `header.revision` is that member's current revision, and may be above
    * `revision`.
@@ -120,7 +120,7 @@ const ASK_AGAIN_MS = 1_000;
 const ASK_AGAIN_MAX_MS = 30_000;
 
 interface Queued {
-  readonly batch: WatchBatch;
+  readonly batch: WatchResponse;
   readonly bytes: number;
 }
 
@@ -128,7 +128,7 @@ interface Queued {
  * A watch, created by `client.watch()`. Read it with one `for await` loop. If you call `next()` yourself, await its
  * result before you call it again. Leaving the loop, `close()` and `await using` cancel the watch.
  */
-export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable {
+export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposable {
   readonly #host: WatchHost;
   readonly #request: WatchCreate;
   readonly #requireLeader: boolean;
@@ -136,7 +136,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   readonly #forget: () => void;
   readonly #opened: Deferred<ResponseHeader> = deferred();
   #queue: Queued[] = [];
-  #reading: Deferred<IteratorResult<WatchBatch, undefined>> | undefined;
+  #reading: Deferred<IteratorResult<WatchResponse, undefined>> | undefined;
   readonly #slice: TimeSlice;
   /** True while a `next()` waits for the next time slice. */
   #isYielding = false;
@@ -215,7 +215,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
    * A response without events is a progress notification. Returns whether the reader requested it. If not, the watch
    * only records the revision.
    */
-  #isAwaitedProgress({ watchId }: WatchResponse): boolean {
+  #isAwaitedProgress({ watchId }: WireWatchResponse): boolean {
     if (watchId !== -1) return this.#wantsProgress;
     if (this.#requested === 0) return false;
     this.#requested -= 1;
@@ -228,7 +228,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
    * again and watch from that revision (`details.compactRevision` is the compaction revision). Rejects with `CANCELLED`
    * if the signal aborted or the client was closed.
    */
-  next(): Promise<IteratorResult<WatchBatch, undefined>> {
+  next(): Promise<IteratorResult<WatchResponse, undefined>> {
     if (this.#reading !== undefined || this.#isYielding) {
       return Promise.reject(malformedRequest("a watch has one reader at a time"));
     }
@@ -240,7 +240,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     });
   }
 
-  #read(): Promise<IteratorResult<WatchBatch, undefined>> {
+  #read(): Promise<IteratorResult<WatchResponse, undefined>> {
     const first = this.#queue.shift();
     if (first !== undefined) {
       this.#stream?.consumed(first.bytes);
@@ -253,7 +253,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
   }
 
   /** Called when a `for await` loop exits. */
-  async return(): Promise<IteratorResult<WatchBatch, undefined>> {
+  async return(): Promise<IteratorResult<WatchResponse, undefined>> {
     this.#finish(undefined, true);
     return { done: true, value: undefined };
   }
@@ -276,7 +276,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     this.#finish(new StoreError("CANCELLED", { message: CLOSED }), true);
   }
 
-  #result(error: StoreError | undefined): Promise<IteratorResult<WatchBatch, undefined>> {
+  #result(error: StoreError | undefined): Promise<IteratorResult<WatchResponse, undefined>> {
     return error === undefined ? Promise.resolve({ done: true, value: undefined }) : Promise.reject(forCaller(error));
   }
 
@@ -316,7 +316,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
     for (let i = 0; i < this.#requested; i++) stream.request({ kind: "progress" });
   }
 
-  #receive(stream: WatchStream, response: WatchResponse, bytes: number): void {
+  #receive(stream: WatchStream, response: WireWatchResponse, bytes: number): void {
     const { header, compactRevision } = response;
     if (response.canceled) {
       stream.close();
@@ -350,7 +350,7 @@ export class Watch implements AsyncIterableIterator<WatchBatch>, AsyncDisposable
       stream.consumed(bytes);
       return;
     }
-    const batch: WatchBatch = { header, revision: revision(at), events: events.map((event) => this.#event(event)) };
+    const batch: WatchResponse = { header, revision: revision(at), events: events.map((event) => this.#event(event)) };
     const reading = this.#reading;
     if (reading === undefined) {
       this.#queue.push({ batch, bytes });
@@ -472,7 +472,7 @@ function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
 /** The cancel reason that a member sends if the watch is not authorized, in etcd's format. */
 const WITHOUT_RIGHT = /^rpc error: code = (\w+) desc = (.*)$/s;
 
-function canceledError({ compactRevision, cancelReason, created }: WatchResponse): StoreError {
+function canceledError({ compactRevision, cancelReason, created }: WireWatchResponse): StoreError {
   if (compactRevision > 0) return new StoreError("COMPACTED", { details: { compactRevision } });
   const [, status, message] = WITHOUT_RIGHT.exec(cancelReason) ?? [];
   if (status !== undefined)

@@ -58,7 +58,7 @@ export class Standing {
   }
 
   /** The fencing token: the key's create revision, while this object holds the lock or the leadership. */
-  get token(): Revision | undefined {
+  get fencingToken(): Revision | undefined {
     return this.#turn?.stay.sharedKey.token;
   }
 
@@ -86,11 +86,11 @@ export class Standing {
 
   /**
    * Takes over the leadership of an earlier `Election` object, without checking that its key is still the leader's.
-   * `token` is the key's create revision.
+   * `fencingToken` is the key's create revision.
    */
-  resume(token: Revision): void {
-    this.#turn = { stay: resumed(this.queueKey, token), header: undefined };
-    this.#own(token, { revision: token, sentAt: this.session.client.host.clock.now() });
+  resume(fencingToken: Revision): void {
+    this.#turn = { stay: resumed(this.queueKey, fencingToken), header: undefined };
+    this.#own(fencingToken, { revision: fencingToken, sentAt: this.session.client.host.clock.now() });
   }
 
   /** Called when the lock or the leadership is known to be lost. */
@@ -100,10 +100,10 @@ export class Standing {
     this.ownership?.deleted();
   }
 
-  #own(token: Revision, confirmation: Confirmation): void {
+  #own(fencingToken: Revision, confirmation: Confirmation): void {
     // A second `lock()` by the holder changes nothing.
-    if (this.ownership?.token === token && !this.ownership.signal.aborted) return;
-    this.ownership = new Ownership(this.session, this.queueKey.key, token, confirmation);
+    if (this.ownership?.token === fencingToken && !this.ownership.signal.aborted) return;
+    this.ownership = new Ownership(this.session, this.queueKey.key, fencingToken, confirmation);
   }
 
   /** `take` waits for the lock or the leadership. `tryTake` returns false if another session holds it. */
@@ -129,7 +129,7 @@ export class Standing {
         entered: (stay) => {
           entering.stay = stay;
           // If the key was deleted and written again, this object has lost the lock or the leadership that it had.
-          if (this.token !== stay.sharedKey.token) this.lose();
+          if (this.fencingToken !== stay.sharedKey.token) this.lose();
         },
       });
       session.assertHeld();

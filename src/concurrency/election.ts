@@ -25,13 +25,13 @@ import { type Session, sessionShape } from "./session.ts";
 const FIRST: GetOptions = { prefix: true, sort: { by: "create", order: "ascend" }, limit: 1 };
 
 const RESUMED: Shape<Parameters<typeof Election.resume>[2]> = object(
-  { key: textOrBytes, token: positive },
+  { key: textOrBytes, fencingToken: positive },
   "key",
-  "token",
+  "fencingToken",
 );
 
 /** The current leader of an election. */
-export interface LeaderAnswer {
+export interface LeaderResponse {
   readonly header: ResponseHeader;
   /** The leader's key-value. Its value is the one that the leader proclaimed. */
   readonly kv: StoredKeyValue;
@@ -42,7 +42,7 @@ export interface LeaderAnswer {
  * or its session ends. Applications that use etcd's concurrency package can campaign in the same election.
  *
  * **After a process pause, a leader may not know yet that it has been replaced.** To fence off its late writes, put
- * them in a transaction with the condition `isLeader()`. Other systems can check the fencing token, `token`: each
+ * them in a transaction with the condition `isLeader()`. Other systems can check the fencing token, `fencingToken`: each
  * leader has a higher token than all earlier leaders.
  *
  * @example
@@ -76,23 +76,23 @@ export class Election extends Printable {
   static resume(
     session: Session,
     name: string | Uint8Array,
-    leader: { readonly key: string | Uint8Array; readonly token: number },
+    leader: { readonly key: string | Uint8Array; readonly fencingToken: number },
   ): Election {
     const election = new Election(session, name);
     check(RESUMED, leader, "leader");
     if (!equalBytes(bytesOf(leader.key, "leader key"), election.key)) {
       throw malformedRequest("the leader key belongs to another election or another session");
     }
-    election.#standing.resume(revision(leader.token));
+    election.#standing.resume(revision(leader.fencingToken));
     return election;
   }
 
   /**
-   * The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. Use `signal`
+   * The fencing fencingToken: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. Use `signal`
    * to detect a lost leadership.
    */
-  get token(): Revision | undefined {
-    return this.#standing.token;
+  get fencingToken(): Revision | undefined {
+    return this.#standing.fencingToken;
   }
 
   /** The header of the response that made this candidate the leader, or of its last `proclaim`. */
@@ -102,7 +102,7 @@ export class Election extends Printable {
 
   /**
    * Aborts when this candidate is no longer the leader: with `ELECTION_NOT_LEADER` when `resign` starts, and with
-   * `SESSION_LOST` when the session ends or another client deletes `key`. `Held.signal` says how soon. Each new
+   * `SESSION_LOST` when the session ends or another client deletes `key`. `LockHandle.signal` says how soon. Each new
    * leadership has a new signal, so read it after `campaign()`. While this candidate is not the leader, the signal is
    * aborted.
    */
@@ -138,20 +138,20 @@ export class Election extends Printable {
   async proclaim(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
     const bytes = bytesOf(value, "value");
-    const { token } = this;
-    if (token === undefined) throw new StoreError("ELECTION_NOT_LEADER");
+    const { fencingToken } = this;
+    if (fencingToken === undefined) throw new StoreError("ELECTION_NOT_LEADER");
     const { client, lease } = this.session;
     this.session.assertHeld();
     const { succeeded, header } = await client
       .txn(options)
-      .if(createdAt(this.key, token))
+      .if(createdAt(this.key, fencingToken))
       .then(op.put(this.key, bytes, { lease }))
       .commit();
     if (!succeeded) {
-      if (this.token === token) this.#standing.lose();
+      if (this.fencingToken === fencingToken) this.#standing.lose();
       throw new StoreError("ELECTION_NOT_LEADER");
     }
-    if (this.token === token) this.#proclaimed = header;
+    if (this.fencingToken === fencingToken) this.#proclaimed = header;
   }
 
   /**
@@ -168,25 +168,27 @@ export class Election extends Printable {
    * it is not the leader.
    */
   isLeader(): Compare {
-    const { token } = this;
-    if (token === undefined) throw new StoreError("ELECTION_NOT_LEADER");
-    return createdAt(this.key, token);
+    const { fencingToken } = this;
+    if (fencingToken === undefined) throw new StoreError("ELECTION_NOT_LEADER");
+    return createdAt(this.key, fencingToken);
   }
 
   /** Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none. */
-  async leader(options: RequestOptions = {}): Promise<LeaderAnswer> {
+  async leader(options: RequestOptions = {}): Promise<LeaderResponse> {
     check(CALL_OPTIONS, options);
     return leaderOf(this.session.client, this.#standing.queueKey.prefix, options);
   }
 
   /** Observes the leader, like `observeElection`. You do not have to be a candidate. */
-  observe(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncGenerator<LeaderAnswer, void, undefined> {
+  observe(
+    options: { readonly signal?: AbortSignal | undefined } = {},
+  ): AsyncGenerator<LeaderResponse, void, undefined> {
     check(SIGNAL_OPTION, options);
     return observe(this.session.client, this.#standing.queueKey.prefix, options);
   }
 }
 
-async function leaderOf(client: ClientView, prefix: Uint8Array, options: RequestOptions): Promise<LeaderAnswer> {
+async function leaderOf(client: ClientView, prefix: Uint8Array, options: RequestOptions): Promise<LeaderResponse> {
   const { header, kvs } = await client.get(prefix, { ...FIRST, ...options });
   const kv = kvs[0];
   if (kv === undefined) throw new StoreError("ELECTION_NO_LEADER");
@@ -205,7 +207,7 @@ export function observeElection(
   client: ClientView,
   name: string | Uint8Array,
   options: { readonly signal?: AbortSignal | undefined } = {},
-): AsyncGenerator<LeaderAnswer, void, undefined> {
+): AsyncGenerator<LeaderResponse, void, undefined> {
   check(clientShape, client, "client");
   check(SIGNAL_OPTION, options);
   return observe(client, prefixOf(bytesOf(name, "name of an election"), "election"), options);
@@ -215,11 +217,11 @@ function observe(
   client: ClientView,
   prefix: Uint8Array,
   { signal }: { readonly signal?: AbortSignal | undefined },
-): AsyncGenerator<LeaderAnswer, void, undefined> {
+): AsyncGenerator<LeaderResponse, void, undefined> {
   return iterate(client.host.clock, signal, (stop) => leaders(client, prefix, stop));
 }
 
-async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSignal): AsyncGenerator<[LeaderAnswer]> {
+async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSignal): AsyncGenerator<[LeaderResponse]> {
   using bounds = new Bounds(client, { signal });
   let sent: Pick<StoredKeyValue, "key" | "modRevision"> | undefined;
   for (;;) {

@@ -8,11 +8,11 @@ import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
 import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
 import { followKey } from "./follow-key.ts";
-import { HOLD_OPTIONS, type HoldOptions, TTL } from "./lock.ts";
+import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
 import { Session } from "./session.ts";
 
-/** An ephemeral key: it exists while its process is running. `present` creates it, and `close` deletes it. */
-export class Presence implements AsyncDisposable {
+/** An ephemeral key: it exists while its process is running. `putEphemeral` creates it, and `close` deletes it. */
+export class EphemeralKey implements AsyncDisposable {
   readonly #client: ClientView;
   readonly #key: Uint8Array;
   readonly #ttl: number;
@@ -162,8 +162,8 @@ export class Presence implements AsyncDisposable {
  * Puts an ephemeral key, for service discovery. The key stays registered until you call `close()` on the result, or
  * until this process dies.
  *
- * `present` opens its own session for the key. The session is lost if the process is paused or partitioned from the
- * cluster for longer than `ttl`. `present` then opens a new session and puts the key again, unless another process has
+ * `putEphemeral` opens its own session for the key. The session is lost if the process is paused or partitioned from the
+ * cluster for longer than `ttl`. `putEphemeral` then opens a new session and puts the key again, unless another process has
  * registered the key in the meantime. It does the same if another client deletes the key. For these checks, which `set`
  * makes too, the user needs permission to read the key.
  *
@@ -171,19 +171,19 @@ export class Presence implements AsyncDisposable {
  * and the errors of a write.
  *
  * @example
- * await using instance = await present(client, "services/web/7", "10.0.0.7:8080");
+ * await using instance = await putEphemeral(client, "services/web/7", "10.0.0.7:8080");
  * await instance.set("10.0.0.7:8081");
  */
-export async function present(
+export async function putEphemeral(
   client: ClientView,
   key: string | Uint8Array,
   value: string | Uint8Array,
-  options: HoldOptions = {},
-): Promise<Presence> {
+  options: LockOptions = {},
+): Promise<EphemeralKey> {
   check(clientShape, client, "client");
-  check(HOLD_OPTIONS, options);
+  check(LOCK_OPTIONS, options);
   const { ttl = TTL, signal, timeoutMs } = options;
-  const presence = new Presence(client, bytesOf(key, "key"), bytesOf(value, "value"), ttl);
+  const presence = new EphemeralKey(client, bytesOf(key, "key"), bytesOf(value, "value"), ttl);
   using bounds = new Bounds(client, { signal, timeoutMs });
   await presence.register(bounds);
   return presence;

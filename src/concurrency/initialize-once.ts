@@ -7,17 +7,17 @@ import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
 import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
-import { type Held, HOLD, type HoldOptions, takeLockWithin, throwAfterJob } from "./lock.ts";
+import { acquireLockWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
 
-export interface InitializeOptions extends HoldOptions {
+export interface InitializeOptions extends LockOptions {
   /**
    * Seconds after which the key `name` expires, so that a later call runs `fn` again. Default: the key never expires.
    * For scheduled jobs, put the scheduled time into `name`, and set this option.
    */
-  readonly forgetAfter?: number | undefined;
+  readonly expireAfter?: number | undefined;
 }
 
-const OPTIONS: Shape<InitializeOptions> = object({ ...HOLD, forgetAfter: positive });
+const OPTIONS: Shape<InitializeOptions> = object({ ...LOCK_FIELDS, expireAfter: positive });
 
 /**
  * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
@@ -40,18 +40,18 @@ const OPTIONS: Shape<InitializeOptions> = object({ ...HOLD, forgetAfter: positiv
  *   await client.txn().if(isOwner()).then(op.put("config/limit", "100")).commit();
  * });
  * const today = new Date().toISOString().slice(0, 10);
- * await initializeOnce(client, `reports/${today}`, () => sendReport(today), { forgetAfter: 86_400 });
+ * await initializeOnce(client, `reports/${today}`, () => sendReport(today), { expireAfter: 86_400 });
  */
 export async function initializeOnce(
   client: ClientView,
   name: string | Uint8Array,
-  fn: (run: Held) => Promise<void> | void,
+  fn: (run: LockHandle) => Promise<void> | void,
   options: InitializeOptions = {},
 ): Promise<boolean> {
   check(clientShape, client, "client");
   check(func(), fn, "the function of an initialization");
   check(OPTIONS, options);
-  const { signal, timeoutMs, forgetAfter: ttl } = options;
+  const { signal, timeoutMs, expireAfter: ttl } = options;
   const marker = bytesOf(name, "name of an initialization");
   if (marker.length === 0) throw malformedRequest("an initialization needs a name");
   // Fail early. Otherwise only the write of the marker would fail, and each call would run the job again.
@@ -62,7 +62,7 @@ export async function initializeOnce(
 
   if (await isDone()) return false;
   for (;;) {
-    const lock = await takeLockWithin(client, marker, bounds, options);
+    const lock = await acquireLockWithin(client, marker, bounds, options);
     lock.session.hasJob = true;
     let recording: Promise<boolean> | undefined;
     try {
@@ -91,9 +91,14 @@ function abortOf(signal: AbortSignal): Promise<void> {
  * Writes the marker, and retries until a member responds or the client closes. Returns whether the marker is from this
  * run.
  */
-async function record(client: ClientView, marker: Uint8Array, lock: Held, ttl: number | undefined): Promise<boolean> {
+async function record(
+  client: ClientView,
+  marker: Uint8Array,
+  lock: LockHandle,
+  ttl: number | undefined,
+): Promise<boolean> {
   using bounds = new Bounds(client, {});
-  const mine = String(lock.token);
+  const mine = String(lock.fencingToken);
   const write = (lease: LeaseId | undefined) => (call: WaitOptions) =>
     client
       .txn(call)

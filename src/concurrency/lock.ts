@@ -15,7 +15,7 @@ import { Session, ttlShape } from "./session.ts";
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
  * `signal` of the lock or leadership aborts too.
  */
-export interface HoldOptions extends WaitOptions {
+export interface LockOptions extends WaitOptions {
   /**
    * The session's TTL in seconds. If this process crashes or is partitioned from the cluster, another one takes over
    * after this time. Default 10.
@@ -23,19 +23,19 @@ export interface HoldOptions extends WaitOptions {
   readonly ttl?: number | undefined;
 }
 
-export interface LeadOptions extends HoldOptions {
+export interface LeadershipOptions extends LockOptions {
   /** The value that observers of the election see while this process is the leader. Default: empty. */
   readonly value?: string | Uint8Array | undefined;
 }
 
-export const HOLD: Fields<HoldOptions> = { ...CALL, ttl: ttlShape };
-export const HOLD_OPTIONS: Shape<HoldOptions> = object(HOLD);
-const LEAD_OPTIONS: Shape<LeadOptions> = object({ ...HOLD, value: textOrBytes });
+export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: ttlShape };
+export const LOCK_OPTIONS: Shape<LockOptions> = object(LOCK_FIELDS);
+const LEAD_OPTIONS: Shape<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
 export const TTL = 10;
-/** The backoff before `lead` reruns a job that has failed. */
+/** The backoff before `withLeadership` reruns a job that has failed. */
 const LOST_PAUSE_MS = 100;
 
-const waitOf = ({ signal, timeoutMs }: HoldOptions): WaitOptions => ({ signal, timeoutMs });
+const waitOf = ({ signal, timeoutMs }: LockOptions): WaitOptions => ({ signal, timeoutMs });
 
 /** The outcome "rejected" would tell the caller that its function has not run. */
 export function throwAfterJob(error: unknown): never {
@@ -43,7 +43,7 @@ export function throwAfterJob(error: unknown): never {
 }
 
 /** A handle to a held lock or leadership, with its own session. */
-export class Held implements AsyncDisposable {
+export class LockHandle implements AsyncDisposable {
   /**
    * Aborts when you must stop the work that needs the lock or the leadership:
    * - When the session ends, and when `release` starts. That is before another process can take over.
@@ -56,7 +56,7 @@ export class Held implements AsyncDisposable {
    */
   readonly signal: AbortSignal;
   /** The fencing token. Each holder has a higher token than all earlier holders. */
-  readonly token: Revision;
+  readonly fencingToken: Revision;
   /** @internal */
   readonly session: Session;
   /**
@@ -74,7 +74,7 @@ export class Held implements AsyncDisposable {
   constructor(turn: Mutex | Election, signal: AbortSignal | undefined) {
     this.#turn = turn;
     this.session = turn.session;
-    this.token = turn.token!;
+    this.fencingToken = turn.fencingToken!;
     this.signal = this.#abort.signal;
     // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
     const forget = onceAborted(signal, () => this.#abort.abort(signal?.reason));
@@ -99,7 +99,7 @@ export class Held implements AsyncDisposable {
    * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
    * writes.
    */
-  readonly isOwner = (): Compare => createdAt(this.#turn.key, this.token);
+  readonly isOwner = (): Compare => createdAt(this.#turn.key, this.fencingToken);
 
   /**
    * Throws `SESSION_LOST` if the lock or the leadership may be lost. It also throws after `release`. It checks the
@@ -149,9 +149,9 @@ export class Held implements AsyncDisposable {
 async function take(
   client: ClientView,
   bounds: Bounds,
-  { ttl = TTL, signal }: HoldOptions,
+  { ttl = TTL, signal }: LockOptions,
   enter: (session: Session, wait: WaitOptions) => Promise<Mutex | Election>,
-): Promise<Held> {
+): Promise<LockHandle> {
   for (;;) {
     // A lost response may leak a lease. It is not renewed, so it expires by itself.
     const session = await bounds.persist((call) => Session.open(client, { ttl, ...call }));
@@ -159,7 +159,7 @@ async function take(
       const turn = await enter(session, { signal: bounds.signal });
       // A slow response may have used up the TTL.
       turn.assertHeld();
-      return new Held(turn, signal);
+      return new LockHandle(turn, signal);
     } catch (error) {
       // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
       if (bounds.ended !== undefined) session.orphan();
@@ -170,13 +170,13 @@ async function take(
   }
 }
 
-/** Like `takeLock`, for use inside another call, whose call context limits the wait. */
-export function takeLockWithin(
+/** Like `acquireLock`, for use inside another call, whose call context limits the wait. */
+export function acquireLockWithin(
   client: ClientView,
   name: string | Uint8Array,
   bounds: Bounds,
-  options: HoldOptions,
-): Promise<Held> {
+  options: LockOptions,
+): Promise<LockHandle> {
   // The caller may modify its bytes before the session is open.
   const own = bytesOf(name, "name of a lock");
   return take(client, bounds, options, async (session, wait) => {
@@ -198,26 +198,26 @@ export function takeLockWithin(
  * write.
  *
  * @example
- * await using lock = await takeLock(client, "jobs/nightly");
+ * await using lock = await acquireLock(client, "jobs/nightly");
  * await client.txn().if(lock.isOwner()).then(op.put("report", "...")).commit();
  */
-export async function takeLock(
+export async function acquireLock(
   client: ClientView,
   name: string | Uint8Array,
-  options: HoldOptions = {},
-): Promise<Held> {
+  options: LockOptions = {},
+): Promise<LockHandle> {
   check(clientShape, client, "client");
-  check(HOLD_OPTIONS, options);
+  check(LOCK_OPTIONS, options);
   using bounds = new Bounds(client, waitOf(options));
-  return await takeLockWithin(client, name, bounds, options);
+  return await acquireLockWithin(client, name, bounds, options);
 }
 
 /**
  * Runs `fn` while this process holds a distributed lock, and returns the result of `fn`. If `fn` throws, this call
  * throws the same error. In both cases the lock is released.
  *
- * Throws the errors of `takeLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown":
- * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `Held.release`.
+ * Throws the errors of `acquireLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown":
+ * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `LockHandle.release`.
  *
  * @example
  * await withLock(client, "jobs/nightly", async ({ isOwner, signal }) => {
@@ -227,12 +227,12 @@ export async function takeLock(
 export async function withLock<T>(
   client: ClientView,
   name: string | Uint8Array,
-  fn: (lock: Held) => Promise<T> | T,
-  options: HoldOptions = {},
+  fn: (lock: LockHandle) => Promise<T> | T,
+  options: LockOptions = {},
 ): Promise<T> {
   check(clientShape, client, "client");
   check(func(), fn, "the function under a lock");
-  await using lock = await takeLock(client, name, options);
+  await using lock = await acquireLock(client, name, options);
   lock.session.hasJob = true;
   const result = await fn(lock);
   // `fn` may have released the lock itself.
@@ -250,25 +250,25 @@ export async function withLock<T>(
  * If the leadership is lost, its `signal` aborts. Once `fn` has finished after such a loss, this process campaigns
  * again, and `fn` runs again. The same happens if a call to the cluster fails in `fn` because no quorum responded in
  * time. Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the errors of
- * `takeLock`. Their outcome is "unknown" if `fn` has run before.
+ * `acquireLock`. Their outcome is "unknown" if `fn` has run before.
  *
  * @example
- * await lead(client, "scheduler", async ({ signal }) => {
+ * await withLeadership(client, "scheduler", async ({ signal }) => {
  *   while (!signal.aborted) await runDueJobs(signal);
  * });
  */
-export async function lead<T>(
+export async function withLeadership<T>(
   client: ClientView,
   name: string | Uint8Array,
-  fn: (leadership: Held) => Promise<T> | T,
-  options: LeadOptions = {},
+  fn: (leadership: LockHandle) => Promise<T> | T,
+  options: LeadershipOptions = {},
 ): Promise<T> {
   check(clientShape, client, "client");
   check(func(), fn, "the function of a leader");
   check(LEAD_OPTIONS, options);
   const { signal } = options;
   const [own, value] = [bytesOf(name, "name of an election"), bytesOf(options.value ?? "", "value")];
-  const campaign = async (): Promise<Held> => {
+  const campaign = async (): Promise<LockHandle> => {
     using bounds = new Bounds(client, waitOf(options));
     return await take(client, bounds, options, async (session, wait) => {
       const election = new Election(session, own);

@@ -19,7 +19,7 @@ import { type Session, sessionShape } from "./session.ts";
  * last `unlock` releases it. If two tasks of one process need mutual exclusion, give each its own session.
  *
  * **After a process pause, a holder may not know yet that it has lost the lock.** To fence off its late writes, put
- * them in a transaction with the condition `isOwner()`. Other systems can check the fencing token, `token`: each holder
+ * them in a transaction with the condition `isOwner()`. Other systems can check the fencing token, `fencingToken`: each holder
  * has a higher token than all earlier holders.
  *
  * @example
@@ -55,8 +55,8 @@ export class Mutex extends Printable {
    * The fencing token: the create revision of `key`. `undefined` before `lock()` and after `unlock()`. Use `signal` to
    * detect a lost lock.
    */
-  get token(): Revision | undefined {
-    return this.#standing.token;
+  get fencingToken(): Revision | undefined {
+    return this.#standing.fencingToken;
   }
 
   /** The header of the response that confirmed that this session holds the lock. */
@@ -66,7 +66,7 @@ export class Mutex extends Printable {
 
   /**
    * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` starts, and with
-   * `SESSION_LOST` when the session ends or another client deletes `key`. `Held.signal` says how soon. Each new
+   * `SESSION_LOST` when the session ends or another client deletes `key`. `LockHandle.signal` says how soon. Each new
    * acquisition has a new signal, so read it after `lock()`. While the lock is not held, the signal is aborted.
    */
   get signal(): AbortSignal {
@@ -119,9 +119,9 @@ export class Mutex extends Printable {
    * `Mutex` has not acquired the lock.
    */
   isOwner(): Compare {
-    const { token } = this;
-    if (token === undefined) throw new StoreError("LOCK_RELEASED");
-    return createdAt(this.key, token);
+    const { fencingToken } = this;
+    if (fencingToken === undefined) throw new StoreError("LOCK_RELEASED");
+    return createdAt(this.key, fencingToken);
   }
 
   #enter(options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {

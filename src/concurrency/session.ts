@@ -5,7 +5,7 @@ import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
 import { check, leading, object, type Shape, shape } from "../base/validate.ts";
 import { CALL, leaseShape, type RequestOptions } from "../client/kv.ts";
-import type { KeepAlive, KeepAliveAnswer } from "../client/lease.ts";
+import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { clientShape } from "./call-context.ts";
@@ -33,7 +33,7 @@ export const sessionShape: Shape<Session> = leading("a session", "assertHeld", "
 
 const TTL = 60;
 
-type SessionLease = Pick<KeepAliveAnswer, "id" | "ttl" | "deadline">;
+type SessionLease = Pick<LeaseKeepAliveResponse, "id" | "ttl" | "deadline">;
 
 const closing = (): StoreError => new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
 

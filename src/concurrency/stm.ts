@@ -76,7 +76,7 @@ export interface Stm {
 }
 
 /** The result of `stm`. */
-export interface StmResult<T> {
+export interface StmResponse<T> {
   /** The header of the commit. Its revision is that of the writes, if there were any. */
   readonly header: ResponseHeader;
   /** The function's result in the run that was committed. */
@@ -110,7 +110,7 @@ export async function stm<T>(
   client: ClientView,
   apply: (tx: Stm) => Promise<T> | T,
   options: StmOptions = {},
-): Promise<StmResult<T>> {
+): Promise<StmResponse<T>> {
   check(clientShape, client, "client");
   check(func(), apply, "the function of an stm");
   check(OPTIONS, options);

@@ -6,7 +6,7 @@
 import { formatId, type MemberId } from "../base/ids.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback } from "../transport/address.ts";
-import type { Figures, MemberVitals } from "./stats.ts";
+import type { MemberStats, Stats } from "./stats.ts";
 
 /** The Prometheus alert has this name with the prefix `Quorate`, such as `QuorateNoLeader`. */
 export type FindingId =
@@ -51,18 +51,18 @@ export interface Finding {
 }
 
 /** A member that has responded. */
-interface Answering extends MemberVitals {
-  readonly now: Figures;
+interface Answering extends MemberStats {
+  readonly now: Stats;
 }
 
 interface Cluster {
-  readonly all: readonly MemberVitals[];
+  readonly all: readonly MemberStats[];
   readonly answering: readonly Answering[];
   readonly revision: number;
 }
 
 interface Case {
-  readonly member?: MemberVitals | undefined;
+  readonly member?: MemberStats | undefined;
   readonly command: string;
   /** The command must run on the member's machine. */
   readonly isThere?: boolean;
@@ -89,7 +89,7 @@ const RESTART = "systemctl restart quorate";
 
 /** Builds a `find` that returns one case for each responding member for which `is` returns true. */
 function each(
-  is: (now: Figures, limit: number) => boolean,
+  is: (now: Stats, limit: number) => boolean,
   command: string | ((member: Answering, cluster: Cluster) => string),
   isThere: boolean = true,
 ): Row["find"] {
@@ -158,9 +158,9 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     severity: "critical",
     limit: 0.8,
     text: "{member} has used more than 80 % of its quota",
-    action: "Delete keys and compact, or raise quotaBytes. A full store refuses writes.",
+    action: "Delete keys and compact, or raise quotaBackendBytes. A full store refuses writes.",
     find: each(
-      (now, limit) => now.isFull === 1 || isAbove(now.dbSizeInUseBytes, now.quotaBytes, limit),
+      (now, limit) => now.noSpaceAlarm === 1 || isAbove(now.dbSizeInUseBytes, now.quotaBackendBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,
       false,
     ),
@@ -171,7 +171,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "the names and revisions of keys take more than 80 % of the memory that they may take at {member}",
     action: "Delete keys and compact, or give the member more memory. At the limit it refuses writes.",
     find: each(
-      (now, limit) => isAbove(now.keyBytes, now.keyQuotaBytes, limit),
+      (now, limit) => isAbove(now.indexBytes, now.indexQuotaBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,
       false,
     ),
@@ -211,7 +211,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     action:
       "An upgrade does this too. Otherwise look for slow disks, lost packets, and members that are short of processor time.",
     find: ({ answering }, limit) =>
-      once(Math.max(0, ...answering.map(({ now }) => now.leaderChangesInHour)) >= limit, "quorate top"),
+      once(Math.max(0, ...answering.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
   },
   SlowDisk: {
     severity: "warning",
@@ -220,7 +220,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     action: "Give the member a faster disk, or one that it shares with nobody.",
     // On a busy machine, the measured latency includes more than the disk: the I/O thread waits for a CPU, and then the
     // result waits for the event loop. So subtract both delays.
-    find: each((now, limit) => now.slowFsyncsUs - 2 * now.slowLoopUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
+    find: each((now, limit) => now.slowFsyncsUs - 2 * now.eventLoopLagUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
   },
   SlowWrites: {
     severity: "warning",
@@ -235,7 +235,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "the event loop of {member} is late by more than 100 ms",
     action:
       "Give the member a processor of its own. If it runs within your program, move long work to a worker thread.",
-    find: each((now, limit) => now.slowLoopUs > limit * 1e6, `renice -n -10 -p ${PID}`),
+    find: each((now, limit) => now.eventLoopLagUs > limit * 1e6, `renice -n -10 -p ${PID}`),
   },
   MemberBehind: {
     severity: "warning",
@@ -246,7 +246,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     // if it is also behind the revision that another member had a minute ago.
     find: (cluster, limit) => {
       const minuteAgo = Math.max(0, ...cluster.answering.map(({ now }) => now.revisionMinuteAgo));
-      const isBehind = ({ revision }: Figures): boolean => revision < minuteAgo && cluster.revision - revision > limit;
+      const isBehind = ({ revision }: Stats): boolean => revision < minuteAgo && cluster.revision - revision > limit;
       return each(isBehind, RESTART)(cluster, limit);
     },
   },
@@ -256,8 +256,8 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "more than one lease renewal in a thousand fails in {cluster}",
     action: "Clients lose locks and sessions. Look at the leader, and for clients that renew too late.",
     find: ({ answering }, limit) => {
-      const failed = answering.reduce((sum, { now }) => sum + now.renewalsFailedLately, 0);
-      const renewed = answering.reduce((sum, { now }) => sum + now.renewedLately, 0);
+      const failed = answering.reduce((sum, { now }) => sum + now.leaseRenewalFailures5m, 0);
+      const renewed = answering.reduce((sum, { now }) => sum + now.leaseRenewals5m, 0);
       return once(isAbove(failed, failed + renewed, limit), "quorate top");
     },
   },
@@ -267,7 +267,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "{member} has few files and sockets left",
     action: "Raise the limit (ulimit -n, LimitNOFILE), or look for programs that open a client for each request.",
     find: each(
-      (now, limit) => isAbove(now.openFiles, now.filesMax, limit),
+      (now, limit) => isAbove(now.openFds, now.maxFds, limit),
       `printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && ${RESTART}`,
     ),
   },
@@ -279,7 +279,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     find: ({ all, answering }, limit) => {
       const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
       return answering.flatMap((member) => {
-        const { time, clientCertificateEndsAt: clients, peerCertificateEndsAt: peers } = member.now;
+        const { time, clientCertificateExpiresAt: clients, peerCertificateExpiresAt: peers } = member.now;
         return Object.entries({ clients, peers })
           .filter(([, endsAt]) => endsAt > 0 && endsAt - time < limit * DAY_MS)
           .map(([whom]) => ({ member, command, words: { shown_to: whom } }));
@@ -322,7 +322,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     isUnseen: true,
     find: ({ all }) =>
       all.flatMap((member, i) => {
-        const isSame = (other: MemberVitals): boolean =>
+        const isSame = (other: MemberStats): boolean =>
           other.member.clientUrls.some((url) => member.member.clientUrls.includes(url));
         const other = all.slice(0, i).find(isSame);
         const command = `quorate server --name ${member.member.name} --advertise-client-url https://$(hostname -f):7400`;
@@ -390,10 +390,10 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
 
 /**
  * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
- * result of `client.vitals()`. If no member has responded, `members` is empty, and `asked` lists the hosts that the
+ * result of `client.stats()`. If no member has responded, `members` is empty, and `asked` lists the hosts that the
  * caller tried.
  */
-export function findings(members: readonly MemberVitals[], asked: readonly string[] = []): Finding[] {
+export function findings(members: readonly MemberStats[], asked: readonly string[] = []): Finding[] {
   const answering = members.filter((one): one is Answering => one.now !== undefined);
   const revision = Math.max(0, ...answering.map(({ now }) => now.revision));
   const hosts = members.length > 0 ? members.flatMap(hostsOf) : asked;
@@ -418,7 +418,7 @@ export function findings(members: readonly MemberVitals[], asked: readonly strin
  */
 export function agreeingQuorum(
   id: MemberId,
-  members: readonly MemberVitals[],
+  members: readonly MemberStats[],
   voters: readonly MemberId[],
 ): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
   const own = members.find(({ member }) => member.id === id)?.now;
@@ -435,7 +435,7 @@ export function agreeingQuorum(
 }
 
 /** Whether two members have the same state. Undefined if they have no hash at the same index. */
-function isSame(one: Partial<Figures>, other: Partial<Figures>): boolean | undefined {
+function isSame(one: Partial<Stats>, other: Partial<Stats>): boolean | undefined {
   const compare = (index: "appliedIndex" | "markedIndex", hash: "stateHash" | "markedHash"): boolean | undefined =>
     // A member of another release may not report these stats. 0 means that the member has no hash yet.
     one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
@@ -465,7 +465,7 @@ function isAbove(used: number, most: number, part: number): boolean {
 }
 
 /** A member that was added but never started has no name. */
-function nameOf({ member }: MemberVitals): string {
+function nameOf({ member }: MemberStats): string {
   return member.name || (member.peerUrls[0] ?? formatId(member.id));
 }
 
@@ -474,7 +474,7 @@ function addressOf(url: string = ""): { readonly hostname: string; readonly port
   return { hostname, port };
 }
 
-export function hostsOf({ member }: Pick<MemberVitals, "member">): readonly string[] {
+export function hostsOf({ member }: Pick<MemberStats, "member">): readonly string[] {
   return [...member.clientUrls, ...member.peerUrls].map((url) => addressOf(url).hostname.replace(/^\[|\]$/g, ""));
 }
 

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { PeerVitals, StartCommand, VitalsResult } from "../protocol/responses.ts";
+import type { PeerStats, StartCommand, StatsResult } from "../protocol/responses.ts";
 
 /**
  * The stats that a member samples every ten seconds and keeps for an hour. Counters start at 0 when the member starts.
@@ -28,7 +28,7 @@ export interface Sample {
   readonly dbSizeBytes: number;
   readonly dbSizeInUseBytes: number;
   /** The memory used by the key index: the names and revisions of all keys. */
-  readonly keyBytes: number;
+  readonly indexBytes: number;
   /** The size of the WAL on disk. */
   readonly walSizeBytes: number;
   /** Proposals that are waiting to be applied. */
@@ -38,13 +38,13 @@ export interface Sample {
   /** The p99 WAL fsync latency over the last ten seconds, in microseconds. */
   readonly fsyncP99Us: number;
   /** The p99 event loop delay over the last ten seconds, in microseconds. */
-  readonly loopDelayP99Us: number;
+  readonly eventLoopDelayP99Us: number;
   /** The CPU time of the member's process, in milliseconds. */
   readonly cpuMs: number;
   /** The resident memory of the member's process. */
   readonly memoryBytes: number;
   /** The open file descriptors (files and sockets) of the member's process. */
-  readonly openFiles: number;
+  readonly openFds: number;
   /** Lease renewals that this member served as the leader. */
   readonly leasesRenewed: number;
   /** Lease renewals from this member's clients that failed or came too late. */
@@ -61,7 +61,7 @@ export interface Sample {
  */
 export interface Trends {
   /** The number of leader changes in the last hour. */
-  readonly leaderChangesInHour: number;
+  readonly leaderChanges1h: number;
   /** The revision a minute ago; 0 if the member was not running yet. */
   readonly revisionMinuteAgo: number;
   /**
@@ -71,19 +71,19 @@ export interface Trends {
   readonly slowWritesUs: number;
   /** The median of `fsyncP99Us`, computed like `slowWritesUs`. */
   readonly slowFsyncsUs: number;
-  /** The median of `loopDelayP99Us`, computed like `slowWritesUs`. */
-  readonly slowLoopUs: number;
+  /** The median of `eventLoopDelayP99Us`, computed like `slowWritesUs`. */
+  readonly eventLoopLagUs: number;
   /** Lease renewals in the last five minutes. */
-  readonly renewedLately: number;
+  readonly leaseRenewals5m: number;
   /**
    * Failed lease renewals in the last five minutes. 0 if all failures fall in the same half of this window, because a
    * single leader change could explain them.
    */
-  readonly renewalsFailedLately: number;
+  readonly leaseRenewalFailures5m: number;
 }
 
 /** The current stats of a member. */
-export interface Figures extends Sample, Trends {
+export interface Stats extends Sample, Trends {
   readonly term: number;
   /** The index of the last entry in the member's log. */
   readonly lastIndex: number;
@@ -101,17 +101,17 @@ export interface Figures extends Sample, Trends {
   readonly markedHash: number;
   readonly compactRevision: number;
   /** The limit for `dbSizeInUseBytes`; 0 if there is none. */
-  readonly quotaBytes: number;
-  /** The limit for `keyBytes`; 0 if there is none. */
-  readonly keyQuotaBytes: number;
+  readonly quotaBackendBytes: number;
+  /** The limit for `indexBytes`; 0 if there is none. */
+  readonly indexQuotaBytes: number;
   /** The number of peers whose connections to this member repeatedly stall soon after they open. */
   readonly silentPeers: number;
   /** 1 if the member has had no leader for a few election timeouts. */
   readonly isLeaderless: number;
   /** 1 if the member is out of space, so that the cluster rejects writes. */
-  readonly isFull: number;
+  readonly noSpaceAlarm: number;
   /** The limit for open file descriptors; 0 if there is none. */
-  readonly filesMax: number;
+  readonly maxFds: number;
   /** Free space on the disk of the data directory; 0 if unknown. */
   readonly diskFreeBytes: number;
   /** The size of this disk; 0 if unknown. */
@@ -119,9 +119,9 @@ export interface Figures extends Sample, Trends {
   /** When the member's process started, as Unix time in milliseconds; 0 if unknown. */
   readonly startedAt: number;
   /** When the certificate presented to clients expires, as Unix time in milliseconds; 0 if there is none. */
-  readonly clientCertificateEndsAt: number;
+  readonly clientCertificateExpiresAt: number;
   /** When the certificate presented to peers expires, as Unix time in milliseconds; 0 if there is none. */
-  readonly peerCertificateEndsAt: number;
+  readonly peerCertificateExpiresAt: number;
   /**
    * When a client last saved a snapshot of this member, as Unix time in milliseconds. 0 if none has since the member
    * started.
@@ -129,8 +129,8 @@ export interface Figures extends Sample, Trends {
   readonly lastBackupAt: number;
 }
 
-/** One member, as `client.vitals()` reports it. */
-export interface MemberVitals {
+/** One member, as `client.stats()` reports it. */
+export interface MemberStats {
   readonly member: Member;
   /** Why the member did not respond. If set, all fields below are empty. */
   readonly error?: string | undefined;
@@ -144,23 +144,23 @@ export interface MemberVitals {
    */
   readonly clockAheadMs: number;
   /** The current stats. Some may be missing if the member runs an older release. */
-  readonly now?: Figures | undefined;
+  readonly now?: Stats | undefined;
   /** The samples that the member has kept, oldest first. */
   readonly samples: readonly Sample[];
   /** The member's view of its peers. */
-  readonly peers: readonly PeerVitals[];
+  readonly peers: readonly PeerStats[];
   /** @internal */
   readonly ownCommand?: string | undefined;
   /** @internal */
   readonly starts?: readonly StartCommand[] | undefined;
 }
 
-export function withNames(names: readonly string[], values: readonly number[]): Figures {
-  return Object.fromEntries(values.map((value, i) => [names[i], value])) as unknown as Figures;
+export function withNames(names: readonly string[], values: readonly number[]): Stats {
+  return Object.fromEntries(values.map((value, i) => [names[i], value])) as unknown as Stats;
 }
 
 /** Converts the arrays of numbers in a response to objects with named fields. */
-export function named({ members }: VitalsResult): MemberVitals[] {
+export function named({ members }: StatsResult): MemberStats[] {
   return members.map(({ figures, now, samples, ...rest }) => ({
     ...rest,
     now: now.length === 0 ? undefined : withNames(figures, now),
@@ -183,12 +183,12 @@ export function trendsOf(oldest: Sample | undefined, recent: readonly Sample[]):
   const failed = [recent[0], recent[recent.length >> 1], newest].map((sample) => sample?.leaseRenewalsFailed ?? 0);
   const isLasting = failed[0]! < failed[1]! && failed[1]! < failed[2]!;
   return {
-    leaderChangesInHour: since(oldest, "leaderChanges"),
+    leaderChanges1h: since(oldest, "leaderChanges"),
     revisionMinuteAgo: recent.at(-MINUTE - 1)?.revision ?? 0,
     slowWritesUs: median("writeP99Us"),
     slowFsyncsUs: median("fsyncP99Us"),
-    slowLoopUs: median("loopDelayP99Us"),
-    renewedLately: since(recent[0], "leasesRenewed"),
-    renewalsFailedLately: isLasting ? since(recent[0], "leaseRenewalsFailed") : 0,
+    eventLoopLagUs: median("eventLoopDelayP99Us"),
+    leaseRenewals5m: since(recent[0], "leasesRenewed"),
+    leaseRenewalFailures5m: isLasting ? since(recent[0], "leaseRenewalsFailed") : 0,
   };
 }

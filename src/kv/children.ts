@@ -7,8 +7,8 @@ import type { Revision } from "../base/ids.ts";
 import { endOf, folderOf, LEVEL_ENTRIES_MAX, lowOf } from "../protocol/folders.ts";
 import type { Span } from "../protocol/range.ts";
 import { LEVEL_COUNT_MAX } from "../protocol/range.ts";
-import type { LevelRequest } from "../protocol/requests.ts";
-import type { LevelEntry, LevelResult } from "../protocol/responses.ts";
+import type { ChildrenRequest } from "../protocol/requests.ts";
+import type { ChildEntry, ChildrenResult } from "../protocol/responses.ts";
 import type { Store } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
@@ -16,7 +16,7 @@ import type { Budget, Slices } from "./time-slicing.ts";
 const BYTES_MAX = 1 << 20;
 
 interface Folder {
-  readonly entry: { -readonly [K in keyof LevelEntry]: LevelEntry[K] };
+  readonly entry: { -readonly [K in keyof ChildEntry]: ChildEntry[K] };
   /** The first key after the folder; `undefined` if no key can come after it. */
   readonly end: Uint8Array | undefined;
 }
@@ -24,15 +24,15 @@ interface Folder {
 /** Reads the keys of `spans`: the parts of `levelSpan` that the caller may read, ascending. */
 export function* level(
   store: Store,
-  { prefix, separator, limit = 0 }: LevelRequest,
+  { prefix, separator, limit = 0 }: ChildrenRequest,
   at: number,
   current: Revision,
   spans: readonly Span[],
   budget: Budget,
-): Slices<LevelResult> {
+): Slices<ChildrenResult> {
   const { keys } = store;
   const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
-  const entries: LevelEntry[] = [];
+  const entries: ChildEntry[] = [];
   let room = BYTES_MAX;
   let more = false;
   let folder: Folder | undefined;
@@ -63,5 +63,5 @@ export function* level(
       yield* store.walk({ single: false, low: from, high }, budget, visit);
     }
   }
-  return { kind: "level", revision: current, entries, more };
+  return { kind: "children", revision: current, entries, more };
 }

@@ -8,7 +8,7 @@ import { malformedRequest, StoreError } from "../base/errors.ts";
 import { TXN_DEPTH_MAX } from "../protocol/msgpack.ts";
 import { isOneKey, spanOf, TOP } from "../protocol/range.ts";
 import { isReadOnlyTxn } from "../protocol/request-table.ts";
-import type { LevelRequest, PutRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { ChildrenRequest, PutRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import { accessesOf } from "./txn-keys.ts";
 
 const SORT_ORDERS: readonly unknown[] = [undefined, "none", "ascend", "descend"];
@@ -26,7 +26,7 @@ export function checkRange(request: RangeRequest): void {
 }
 
 /** etcd has no such request. */
-export function checkLevel({ separator }: LevelRequest): void {
+export function checkLevel({ separator }: ChildrenRequest): void {
   if (separator.length === 0) throw malformedRequest("the separator is empty");
 }
 

@@ -22,7 +22,7 @@ export class NodeMetrics extends MetricsSink {
   readonly #o: NodeMetricsOptions;
   readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
-  #system = { openFiles: 0, diskFreeBytes: 0, diskBytes: 0 };
+  #system = { openFds: 0, diskFreeBytes: 0, diskBytes: 0 };
   #more: Promise<ProcessMetrics> | undefined;
 
   constructor(options: NodeMetricsOptions = {}) {
@@ -41,12 +41,12 @@ export class NodeMetrics extends MetricsSink {
       cpuMs: (user + system) / 1_000,
       memoryBytes: process.memoryUsage.rss(),
       ...this.#system,
-      filesMax: limit === Infinity ? 0 : limit,
-      loopDelayP99Us: lateUs(this.#delay.percentile(99)),
-      loopDelayMaxUs: lateUs(this.#delay.max),
+      maxFds: limit === Infinity ? 0 : limit,
+      eventLoopDelayP99Us: lateUs(this.#delay.percentile(99)),
+      eventLoopDelayMaxUs: lateUs(this.#delay.max),
       startedAt,
-      clientCertificateEndsAt: clients,
-      peerCertificateEndsAt: peers,
+      clientCertificateExpiresAt: clients,
+      peerCertificateExpiresAt: peers,
     };
     this.#delay.reset();
     void this.#askSystem();
@@ -54,8 +54,8 @@ export class NodeMetrics extends MetricsSink {
   }
 
   async #askSystem(): Promise<void> {
-    const [openFiles, disk] = await Promise.all([openDescriptors(), spaceAt(this.#o.dir)]);
-    this.#system = { openFiles, ...disk };
+    const [openFds, disk] = await Promise.all([openDescriptors(), spaceAt(this.#o.dir)]);
+    this.#system = { openFds, ...disk };
   }
 
   override async render(figures: () => string): Promise<string> {

@@ -28,7 +28,7 @@ import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { placeFor } from "../replica/bootstrap.ts";
-import { type Bootstrap, DEFAULT_TOKEN, STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
+import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
 import { NOT_FOR_CLIENTS } from "../server/listeners/websocket.ts";
 import { SERVER_FIELDS, type ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
@@ -54,7 +54,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    */
   readonly peers?: readonly StaticMember[] | undefined;
   /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */
-  readonly token?: string | undefined;
+  readonly clusterToken?: string | undefined;
   /**
    * A new member waits until all other members have responded. Set this if one of them is permanently lost, and this
    * member has not run since it was added or replaced. It then waits for only 5 seconds
@@ -126,7 +126,7 @@ const CLIENT_OPTIONS: Shape<NonNullable<Parameters<Node["client"]>[0]>> = object
   exactlyOnce: flag,
   user: text,
 });
-const CLOSE_OPTIONS: Shape<NonNullable<Parameters<Node["close"]>[0]>> = object({ handOver: flag });
+const CLOSE_OPTIONS: Shape<NonNullable<Parameters<Node["close"]>[0]>> = object({ transferLeadership: flag });
 
 /** Loaded lazily, because members with a data directory do not need this module's library. */
 async function memoryDisk(base: World): Promise<Disk> {
@@ -225,7 +225,7 @@ export class Node implements AsyncDisposable {
       dir,
       name,
       peers,
-      token,
+      clusterToken: token,
       skipWaitForPeers,
       join,
       log = warningsOnly(name ?? "default"),
@@ -261,7 +261,7 @@ export class Node implements AsyncDisposable {
         ? { kind: "alone", hasJoined: true }
         : { ...(await joinCluster({ ...options, ...addresses })), skipWaitForPeers };
     } else if (peers !== undefined) {
-      bootstrap = { kind: "static", token: token ?? DEFAULT_TOKEN, members: peers, skipWaitForPeers };
+      bootstrap = { kind: "static", clusterToken: token ?? DEFAULT_CLUSTER_TOKEN, members: peers, skipWaitForPeers };
     } else {
       bootstrap = { kind: "alone" };
     }
@@ -276,7 +276,7 @@ export class Node implements AsyncDisposable {
         metrics,
         aborted.promise,
       );
-      if (signal?.aborted === true) await server.close({ handOver: false });
+      if (signal?.aborted === true) await server.close({ transferLeadership: false });
       throwIfAborted();
       // A member may also stop by itself, after a fatal error.
       void server.stopped.then(() => metrics.close());
@@ -322,7 +322,7 @@ export class Node implements AsyncDisposable {
   }
 
   /** Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. */
-  get onStopped(): Promise<StoreError | undefined> {
+  get closed(): Promise<StoreError | undefined> {
     return this.#server.stopped;
   }
 
@@ -351,15 +351,15 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Shuts the member down gracefully. It transfers leadership to another member (unless `handOver` is false), responds
+   * Shuts the member down gracefully. It transfers leadership to another member (unless `transferLeadership` is false), responds
    * to the calls in flight and flushes its state. Safe to call twice.
    *
-   * Before that, it releases the locks, leaderships and `present` keys of its own clients, whose signals abort.
-   * Functions running in `withLock`, `lead` or `initializeOnce` get one second to return. Then the sessions are
+   * Before that, it releases the locks, leaderships and `putEphemeral` keys of its own clients, whose signals abort.
+   * Functions running in `withLock`, `withLeadership` or `initializeOnce` get one second to return. Then the sessions are
    * revoked. Without a quorum, revoking fails after a few seconds, and the leases expire later. Orphaned sessions,
    * sessions that were opened with a `lease`, and keys with a `ttl` are not revoked.
    */
-  async close(options: { readonly handOver?: boolean } = {}): Promise<void> {
+  async close(options: { readonly transferLeadership?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
     this.#isClosing = true;
     const revoking = [...this.#clients].flatMap(({ host }) => host.sessions.revokeAll() ?? []);

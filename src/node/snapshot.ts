@@ -21,7 +21,7 @@ export type { SnapshotSummary } from "../storage/snapshot-file.ts";
 /** Options of `saveSnapshot()`. */
 export interface SaveOptions extends SnapshotOptions {
   /** Called periodically with the bytes written so far, and the estimated total. */
-  readonly onProgress?: ((bytes: number, aboutBytes: number) => void) | undefined;
+  readonly onProgress?: ((bytes: number, estimatedBytes: number) => void) | undefined;
 }
 
 const SAVE_OPTIONS: Shape<SaveOptions> = object({ ...SNAPSHOT, onProgress: func() });
@@ -56,14 +56,14 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
   check(SAVE_OPTIONS, options);
   const { onProgress, ...taking } = options;
   await using stream = client.snapshot(taking);
-  const { aboutBytes } = await stream.opened();
+  const { estimatedBytes } = await stream.opened();
   const summary = deferred<SnapshotSummary>();
   let written = 0;
   const counted = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
     for await (const bytes of stream) {
       yield bytes;
       written += bytes.length;
-      onProgress?.(written, Math.max(written, aboutBytes));
+      onProgress?.(written, Math.max(written, estimatedBytes));
     }
   };
   await writeFileWhole(file, counted(), async (part) => {
@@ -122,7 +122,7 @@ export interface RestoreSnapshotOptions {
    * The cluster token, which distinguishes the new cluster from the old one. Required with `peers`. Pass the same one
    * to `Node.open()`.
    */
-  readonly token?: string | undefined;
+  readonly clusterToken?: string | undefined;
   /**
    * Added to the snapshot's revision, so that existing clients notice the restore. Default 1,000,000,000. With 0, the
    * revision and the history are kept.
@@ -161,13 +161,22 @@ export interface RestoredMember {
  */
 export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<RestoredMember> {
   check(RESTORE_OPTIONS, options, "", "BAD_CONFIG");
-  const { file, dir, name = "default", peers, token, bumpRevision, markCompacted, withoutUsers } = options;
+  const {
+    file,
+    dir,
+    name = "default",
+    peers,
+    clusterToken: token,
+    bumpRevision,
+    markCompacted,
+    withoutUsers,
+  } = options;
   if (peers !== undefined && token === undefined) {
     throw badConfig("a restored cluster needs a token of its own");
   }
   const restored = await restoreDataDir(nodeWorld({ dir }), () => readFilePieces(file), {
     name,
-    bootstrap: peers === undefined ? { kind: "alone" } : { kind: "static", token: token!, members: peers },
+    bootstrap: peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: token!, members: peers },
     bumpRevision,
     markCompacted,
     withoutUsers,

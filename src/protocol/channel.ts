@@ -3,7 +3,7 @@ import type { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { RangeRequest, Request } from "./requests.ts";
 import type { RangeResult, Response, ResultOf } from "./responses.ts";
-import type { ObserveRequest, WatchRequest, WatchResponse } from "./watch.ts";
+import type { ObserveRequest, WatchRequest, WireWatchResponse } from "./watch.ts";
 
 /**
  * Identifies a client's write for deduplication. A write that is sent twice with the same id is applied once (thesis
@@ -60,7 +60,7 @@ export interface WatchStreamOptions {
 /** Receives the messages of a watch stream. No method is called before `Channel.watch` has returned. */
 export interface WatchReceiver {
   /** The message occupies `bytes` of the window until `WatchStream.consumed` releases them. */
-  receive(response: WatchResponse, bytes: number): void;
+  receive(response: WireWatchResponse, bytes: number): void;
   /** Called once when the stream terminates, except after `WatchStream.close`. */
   ended(error: StoreError): void;
 }
@@ -77,7 +77,7 @@ export const WATCH_WINDOW_BYTES: number = 1 << 20;
 export interface WatchOutlet {
   /** Backpressure: false if events must wait until `ServedWatch.resume`. Other messages may always be sent. */
   readonly writable: boolean;
-  send(response: WatchResponse): void;
+  send(response: WireWatchResponse): void;
   ended(error: StoreError): void;
 }
 

@@ -35,7 +35,7 @@ import { MsgpackReader, pack, TXN_DEPTH_MAX } from "./msgpack.ts";
 import { REQUESTS, RESULTS } from "./request-table.ts";
 import type { Request, TxnRequest } from "./requests.ts";
 import type { Response, Result } from "./responses.ts";
-import type { WatchRequest, WatchResponse, WireEvent } from "./watch.ts";
+import type { WatchRequest, WireEvent, WireWatchResponse } from "./watch.ts";
 
 /** Client and server must have the same version. */
 export const PROTOCOL_VERSION = 1;
@@ -191,7 +191,7 @@ export function decodeWatchRequest(source: Uint8Array, start: number = 0): Watch
 }
 
 /** The returned bytes are valid only in this iteration of the event loop. */
-export function encodeWatchResponse(response: WatchResponse, stamp?: Stamp): Uint8Array {
+export function encodeWatchResponse(response: WireWatchResponse, stamp?: Stamp): Uint8Array {
   const { events, compactRevision, cancelReason } = response;
   const fields = watchHead(response, stamp);
   fields.push(events.map(eventFields));
@@ -205,11 +205,11 @@ export function encodeWatchResponse(response: WatchResponse, stamp?: Stamp): Uin
  * events are encoded only once, as a separate part that all these responses share.
  */
 export class SharedEvents {
-  #events: WatchResponse["events"] | undefined;
+  #events: WireWatchResponse["events"] | undefined;
   #bytes: Uint8Array | undefined;
 
   /** Do not modify the second part: it is empty, or shared with other responses. */
-  encode(response: WatchResponse, stamp?: Stamp): readonly [Uint8Array, Uint8Array] {
+  encode(response: WireWatchResponse, stamp?: Stamp): readonly [Uint8Array, Uint8Array] {
     const { events, compactRevision, cancelReason } = response;
     const isPlain = events.length > 0 && compactRevision === 0 && cancelReason === "";
     if (!isPlain || events !== this.#events) {
@@ -231,7 +231,7 @@ export class SharedEvents {
   }
 }
 
-function watchHead({ header, created, canceled, fragment, watchId }: WatchResponse, stamp?: Stamp): unknown[] {
+function watchHead({ header, created, canceled, fragment, watchId }: WireWatchResponse, stamp?: Stamp): unknown[] {
   const known = isKnown(header, stamp);
   return [
     known ? null : header.clusterId,
@@ -246,7 +246,7 @@ function watchHead({ header, created, canceled, fragment, watchId }: WatchRespon
 }
 
 /** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeWatchResponse`. */
-export function decodeWatchResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): WatchResponse {
+export function decodeWatchResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): WireWatchResponse {
   const from = new MsgpackReader(source, start);
   const length = from.array(7, 9);
   const header = readHeader(from, stamp);

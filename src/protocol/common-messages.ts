@@ -39,7 +39,7 @@ import type {
   SortOrder,
   SortTarget,
 } from "./requests.ts";
-import type { Alarm, LeaseDetails, LevelEntry, PeerVitals, StartCommand, WiredVitals } from "./responses.ts";
+import type { Alarm, ChildEntry, LeaseDetails, PeerStats, StartCommand, WireStats } from "./responses.ts";
 
 export const SORT_ORDER: Numbers<SortOrder> = { none: 0, ascend: 1, descend: 2 };
 export const SORT_TARGET: Numbers<SortTarget> = { key: 0, version: 1, create: 2, mod: 3, value: 4 };
@@ -47,7 +47,7 @@ export const COMPARE_RESULT: Numbers<CompareResult> = { equal: 0, greater: 1, le
 export const COMPARE_TARGET: Numbers<Compare["target"]> = { version: 0, create: 1, mod: 2, value: 3, lease: 4 };
 export const ALARM_ACTION: Numbers<AlarmRequest["action"]> = { get: 0, activate: 1, deactivate: 2 };
 export const ALARM_TYPE: Numbers<AlarmType> = { nospace: 1, corrupt: 2 };
-const LEASE_ORDER: Numbers<LeaseOrder> = { id: 0, end: 1 };
+const LEASE_ORDER: Numbers<LeaseOrder> = { id: 0, expiry: 1 };
 export const PERMISSION_TYPE: Numbers<PermissionType> = { read: 0, write: 1, readwrite: 2 };
 
 export const sortOrder: Field<SortOrder> = oneOf(SORT_ORDER, "sort order", "INVALID_SORT_OPTION");
@@ -104,7 +104,7 @@ export const memberInfo: Field<Member> = tuple<Member>({
   isLearner: [5, boolean, "isLearner"],
 });
 
-export const vitals: Field<WiredVitals> = tuple<WiredVitals>({
+export const stats: Field<WireStats> = tuple<WireStats>({
   member: memberInfo,
   error: optional(text),
   version: text,
@@ -113,7 +113,7 @@ export const vitals: Field<WiredVitals> = tuple<WiredVitals>({
   figures: listOf(text),
   now: listOf(integer),
   samples: listOf(listOf(integer)),
-  peers: listOf(tuple<PeerVitals>({ id: member, isConnected: boolean, index: count })),
+  peers: listOf(tuple<PeerStats>({ id: member, isConnected: boolean, index: count })),
   ownCommand: optional(text),
   starts: optional(listOf(tuple<StartCommand>({ name: text, command: text }))),
 });
@@ -133,7 +133,7 @@ export const leaderKey: Field<LeaderKey> = tuple<LeaderKey>({
   lease: [4, lease],
 });
 
-export const levelEntry: Field<LevelEntry> = tuple<LevelEntry>({
+export const childEntry: Field<ChildEntry> = tuple<ChildEntry>({
   key,
   isFolder: boolean,
   count,

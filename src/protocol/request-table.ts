@@ -8,18 +8,18 @@ import {
   alarm,
   alarmAction,
   alarmType,
+  childEntry,
   cluster,
   compare,
   keyValue,
   leaderKey,
   leaseDetails,
   leaseOrder,
-  levelEntry,
   memberInfo,
   permission,
   sortOrder,
   sortTarget,
-  vitals,
+  stats,
 } from "./common-messages.ts";
 import { readRequest, readResult } from "./fast-path.ts";
 import {
@@ -89,12 +89,12 @@ export interface RequestKind<Q extends Request> {
   /** The permissions that the caller needs while authentication is enabled. The role `root` has all permissions. */
   readonly needs: Needs<Q>;
   /** The lowest mode in which the member's web UI may send the request. */
-  readonly page: Rule<Q, PageMode | "never">;
+  readonly page: Rule<Q, UiMode | "never">;
 }
 
 /** What the member's web UI may do. Each mode includes those before it. */
 export const PAGE_MODES = ["off", "status", "read", "edit"] as const;
-export type PageMode = (typeof PAGE_MODES)[number];
+export type UiMode = (typeof PAGE_MODES)[number];
 
 /**
  * `nothing`: no authentication. `login`: any authenticated user. `root`: the role `root`. A function decides for each
@@ -173,11 +173,11 @@ const KINDS: Kinds = {
     byLearner: { of: ({ serializable }) => serializable === true },
     needs: { of: mayRead },
   },
-  level: {
+  children: {
     wire: [
       31,
       {
-        ...{ prefix, separator: bytes, after: prefix, limit: optional(integer), revision: optional(integer) },
+        ...{ prefix, separator: bytes, startAfter: prefix, limit: optional(integer), revision: optional(integer) },
         serializable: flag,
       },
     ],
@@ -244,7 +244,7 @@ const KINDS: Kinds = {
   moveLeader: { wire: [11, { target: [1, member, "targetID"] }], ...administration },
 
   status: { wire: [12, {}], ...ownQuestion, needs: "login", page: "status" },
-  vitals: { wire: [32, { pastMs: optional(count), own: flag }], ...ownQuestion, needs: "login", page: "status" },
+  stats: { wire: [32, { pastMs: optional(count), own: flag }], ...ownQuestion, needs: "login", page: "status" },
   hashKv: { wire: [13, { revision: [1, optional(integer)] }], ...ownQuestion, needs: "root", page: "never" },
 
   leaseGrant: {
@@ -267,7 +267,10 @@ const KINDS: Kinds = {
     needs: { of: ({ onlyReadable }, rights) => onlyReadable === true || rights.readLease() },
   },
   leases: {
-    wire: [33, { by: optional(leaseOrder), after: optional(lease), limit: optional(integer), user: optional(count) }],
+    wire: [
+      33,
+      { by: optional(leaseOrder), startAfter: optional(lease), limit: optional(integer), user: optional(count) },
+    ],
     ...question,
     // The response omits what the user has no permission to see.
     needs: "login",
@@ -369,7 +372,7 @@ interface Rules {
   readonly asksLeader: boolean;
   readonly byLearner: boolean;
   readonly waits: boolean;
-  readonly page: PageMode | "never";
+  readonly page: UiMode | "never";
 }
 
 /** Throws `INVALID_REQUEST` for an unknown kind, which untyped callers may pass. */
@@ -405,7 +408,7 @@ const atRevision = { revision: [1, header, "header"] } as const;
 
 export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", readResult, {
   range: [1, { ...atRevision, count: [4, count], more: [3, boolean], kvs: [2, listOf(keyValue)] }],
-  level: [31, { revision, entries: listOf(levelEntry), more: boolean }],
+  children: [31, { revision, entries: listOf(childEntry), more: boolean }],
   put: [2, { ...atRevision, prevKv: [2, optional(keyValue)] }],
   deleteRange: [3, { ...atRevision, deleted: [2, count], prevKvs: [3, listOf(keyValue)] }],
   txn: [4, { revision: [1, noHeader, "header"], succeeded: [2, boolean], results: [3, listOf(opResult), "responses"] }],
@@ -429,7 +432,7 @@ export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", 
       dbSizeQuota: [12, count, "dbSizeQuota"],
     },
   ],
-  vitals: [32, { members: listOf(vitals) }],
+  stats: [32, { members: listOf(stats) }],
   hashKv: [9, { ...atRevision, hash: [2, uint32], compactRevision: [3, integer], hashRevision: [4, integer] }],
   leaseGrant: [10, { ...atRevision, id: [2, lease, "ID"], ttl: [3, integer, "TTL"] }],
   leaseRevoke: [11, atRevision],
@@ -440,7 +443,7 @@ export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", 
   ],
   leaseList: [14, { leases: [2, listOf(leaseStatus)] }],
   leases: [33, { leases: listOf(leaseDetails), more: boolean }],
-  snapshot: [30, { revision, session: count, bytes, isLast: boolean, aboutBytes: count, version: text }],
+  snapshot: [30, { revision, session: count, bytes, isLast: boolean, estimatedBytes: count, version: text }],
   alarm: [20, { alarms: [2, listOf(alarm)] }],
   register: [15, { clientId: count }],
   lock: [40, { key: [2, key], token: revision }],

@@ -39,11 +39,11 @@ export interface Requests extends QueueRequests, AuthRequests {
     pageBytes?: number | undefined;
   };
   /** Lists the folders and keys directly under `prefix`. A folder name ends with the separator. */
-  level: {
+  children: {
     prefix: Uint8Array;
     separator: Uint8Array;
     /** The caller's last entry: the response starts after it. Empty for the first page. */
-    after: Uint8Array;
+    startAfter: Uint8Array;
     /** The maximum number of entries; 0 or less = 1,000, which is also the upper limit. */
     limit?: number | undefined;
     /** 0 or less = the current revision. */
@@ -84,10 +84,10 @@ export interface Requests extends QueueRequests, AuthRequests {
   };
   /** Lists leases with their remaining TTL and their keys. The leader serves it. */
   leases: {
-    /** "end": by expiry, soonest first. Default "id". */
+    /** "expiry": by expiry, soonest first. Default "id". */
     by?: LeaseOrder | undefined;
-    /** Only leases with a higher id. Not supported with `by: "end"`, because renewals keep changing that order. */
-    after?: LeaseId | undefined;
+    /** Only leases with a higher id. Not supported with `by: "expiry"`, because renewals keep changing that order. */
+    startAfter?: LeaseId | undefined;
     /** The maximum number of leases; 0 or less = 1,000, which is also the upper limit. */
     limit?: number | undefined;
     /**
@@ -119,7 +119,7 @@ export interface Requests extends QueueRequests, AuthRequests {
    */
   alarm: { action: "get" | "activate" | "deactivate"; member?: MemberId | undefined; alarm?: AlarmType | undefined };
   /** Requests the stats of all members. The member that receives the request collects them from the others. */
-  vitals: {
+  stats: {
     /** Also return each member's samples from the last `pastMs` milliseconds. */
     pastMs?: number | undefined;
     /** Return only the stats of the responding member. */
@@ -200,7 +200,7 @@ export type QueueRequest = OfKind<QueueRequests>;
 export type AuthRequest = OfKind<AuthRequests>;
 export type RequestOp = OfKind<Requests, "range" | "put" | "deleteRange" | "txn">;
 export type RangeRequest = OfKind<Requests, "range">;
-export type LevelRequest = OfKind<Requests, "level">;
+export type ChildrenRequest = OfKind<Requests, "children">;
 export type PutRequest = OfKind<Requests, "put">;
 export type DeleteRangeRequest = OfKind<Requests, "deleteRange">;
 export type TxnRequest = OfKind<Requests, "txn">;
@@ -208,7 +208,7 @@ export type LeaseGrantRequest = OfKind<Requests, "leaseGrant">;
 export type LeaseKeepAliveRequest = OfKind<Requests, "leaseKeepAlive">;
 export type LeaseTimeToLiveRequest = OfKind<Requests, "leaseTimeToLive">;
 export type LeasesRequest = OfKind<Requests, "leases">;
-export type VitalsRequest = OfKind<Requests, "vitals">;
+export type StatsRequest = OfKind<Requests, "stats">;
 export type MemberAddRequest = OfKind<Requests, "memberAdd">;
 export type MemberPromoteRequest = OfKind<Requests, "memberPromote">;
 export type StatusRequest = OfKind<Requests, "status">;
@@ -237,7 +237,7 @@ export type Compare = {
   | { readonly target: "lease"; readonly lease: LeaseId }
 );
 
-export type LeaseOrder = "id" | "end";
+export type LeaseOrder = "id" | "expiry";
 
 /**
  * "nospace": a member's state exceeds its quota. "corrupt": etcd's alarm for a member whose data has diverged. quorate

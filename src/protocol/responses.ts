@@ -12,10 +12,10 @@ export interface Results {
     /** The number of keys in the range at the revision that was read, regardless of filters and `limit`. */
     count: number;
   };
-  level: {
+  children: {
     revision: Revision;
     /** In byte order. */
-    entries: readonly LevelEntry[];
+    entries: readonly ChildEntry[];
     /** True if more entries follow. */
     more: boolean;
   };
@@ -70,7 +70,7 @@ export interface Results {
   };
   moveLeader: object;
   status: StatusResult;
-  vitals: { members: readonly WiredVitals[] };
+  stats: { members: readonly WireStats[] };
   /**
    * Alarms, sorted by member. `get` returns the active alarms, `activate` the raised alarm, and `deactivate` the
    * disarmed alarms, possibly none.
@@ -85,7 +85,7 @@ export interface Results {
     /** True if the snapshot is complete, and the member has closed its session. `bytes` is empty in this last chunk. */
     isLast: boolean;
     /** The estimated size of the whole snapshot in bytes. Never 0. */
-    aboutBytes: number;
+    estimatedBytes: number;
     /** The member's version. */
     version: string;
   };
@@ -120,7 +120,7 @@ export type Result = OfKind<Results>;
 export type OpResult = OfKind<Results, "range" | "put" | "deleteRange" | "txn">;
 export type QueueResult = OfKind<Results, "lock" | "unlock" | "campaign" | "proclaim" | "resign" | "leader">;
 export type RangeResult = OfKind<Results, "range">;
-export type LevelResult = OfKind<Results, "level">;
+export type ChildrenResult = OfKind<Results, "children">;
 export type PutResult = OfKind<Results, "put">;
 export type DeleteRangeResult = OfKind<Results, "deleteRange">;
 export type TxnResult = OfKind<Results, "txn">;
@@ -130,7 +130,7 @@ export type LeaseListResult = OfKind<Results, "leaseList">;
 export type LeasesResult = OfKind<Results, "leases">;
 export type MembersResult = OfKind<Results, "members">;
 export type AlarmResult = OfKind<Results, "alarm">;
-export type VitalsResult = OfKind<Results, "vitals">;
+export type StatsResult = OfKind<Results, "stats">;
 export type SnapshotPartResult = OfKind<Results, "snapshot">;
 
 export interface StatusResult {
@@ -171,8 +171,8 @@ export interface HashKvResult {
   /** The last revision that the hash includes. */
   readonly hashRevision: number;
 }
-/** A folder or a key in the response of `client.level()`. */
-export interface LevelEntry {
+/** A folder or a key in the response of `client.children()`. */
+export interface ChildEntry {
   /** The full key. For a folder: the common prefix of its keys, including the separator. */
   readonly key: Uint8Array;
   readonly isFolder: boolean;
@@ -194,7 +194,7 @@ export interface LeaseDetails {
   readonly key?: Uint8Array | undefined;
 }
 /** One member's view of a peer. */
-export interface PeerVitals {
+export interface PeerStats {
   readonly id: MemberId;
   readonly isConnected: boolean;
   /** The peer's last log index known to the leader. 0 if the responding member is not the leader. */
@@ -204,7 +204,7 @@ export interface PeerVitals {
  * A member's stats on the wire. They include the field names, so that members and clients of different releases stay
  * compatible (health/stats.ts).
  */
-export interface WiredVitals {
+export interface WireStats {
   readonly member: Member;
   readonly error?: string | undefined;
   readonly version: string;
@@ -214,7 +214,7 @@ export interface WiredVitals {
   readonly now: readonly number[];
   /** Each sample has values only for the first names in `figures`. */
   readonly samples: readonly (readonly number[])[];
-  readonly peers: readonly PeerVitals[];
+  readonly peers: readonly PeerStats[];
   /** The command that users type in place of `quorate`. Sent only by members that no other machine can reach. */
   readonly ownCommand?: string | undefined;
   /** The commands that restart each member on the same machine. */

@@ -63,8 +63,8 @@ export interface WatchUpdate {
   readonly events: readonly WireEvent[];
 }
 
-/** etcd's WatchResponse. The header's revision is 0 if a compaction cancelled the watcher. */
-export interface WatchResponse extends WatchUpdate {
+/** etcd's WireWatchResponse. The header's revision is 0 if a compaction cancelled the watcher. */
+export interface WireWatchResponse extends WatchUpdate {
   readonly header: ResponseHeader;
 }
 

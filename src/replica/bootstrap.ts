@@ -21,7 +21,7 @@ import type { ConfState } from "../raft/membership-types.ts";
 import { walCorrupt } from "../storage/corruption.ts";
 import type { MemberIdentity } from "../storage/data-dir.ts";
 import { isSameAddress } from "../transport/address.ts";
-import { type Bootstrap, DEFAULT_TOKEN, type ReplicaOptions } from "./options.ts";
+import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type ReplicaOptions } from "./options.ts";
 
 /**
  * The log of a new cluster begins after this entry, as if a snapshot had replaced the entry. A member that joins later
@@ -43,10 +43,10 @@ export interface InitialState {
 
 const NO_CONF: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
-function idFrom(world: Pick<World, "hmac">, token: string, text: string): bigint {
+function idFrom(world: Pick<World, "hmac">, clusterToken: string, text: string): bigint {
   // Members also use `hmac` to prove that they know the cluster secret. The prefix separates the two uses. 0 is not a
   // valid id.
-  const digest = world.hmac(encodeUtf8(`quorate-id/${token}`), encodeUtf8(text));
+  const digest = world.hmac(encodeUtf8(`quorate-id/${clusterToken}`), encodeUtf8(text));
   return viewOf(digest).getBigUint64(0) || 1n;
 }
 
@@ -94,7 +94,7 @@ export function initialStateOf(
       }
       const members = bootstrap.members
         .map((member) => ({
-          id: memberId(idFrom(world, bootstrap.token, member.name)),
+          id: memberId(idFrom(world, bootstrap.clusterToken, member.name)),
           name: member.name,
           peerUrls: [member.peerUrl],
           clientUrls: member.clientUrl === undefined ? [] : [member.clientUrl],
@@ -106,7 +106,9 @@ export function initialStateOf(
       return {
         memberId: self.id,
         clusterId: clusterId(
-          ids.length === 1 ? randomId(world.random) : idFrom(world, bootstrap.token, ids.map(formatId).join(",")),
+          ids.length === 1
+            ? randomId(world.random)
+            : idFrom(world, bootstrap.clusterToken, ids.map(formatId).join(",")),
         ),
         conf: { ...NO_CONF, voters: ids },
         base: BOOTSTRAP_ENTRY,
@@ -165,7 +167,8 @@ export function requireOwn(
   },
 ): void {
   if (bootstrap.kind === "join" || (bootstrap.kind === "alone" && bootstrap.hasJoined !== true)) return;
-  const { token, members } = bootstrap.kind === "static" ? bootstrap : { token: DEFAULT_TOKEN, members: [] };
+  const { clusterToken, members } =
+    bootstrap.kind === "static" ? bootstrap : { clusterToken: DEFAULT_CLUSTER_TOKEN, members: [] };
   // If each member of the list were restored like this, each would serve clients as a cluster of its own.
   if (recorded.applied === BOOTSTRAP_ENTRY.index && recorded.members.length === 1 && members.length > 1) {
     throw mismatch(
@@ -175,7 +178,7 @@ export function requireOwn(
     );
   }
   const { memberId: id, clusterId } = identity;
-  if (bootstrap.kind === "static" && id === idFrom(world, token, name)) return;
+  if (bootstrap.kind === "static" && id === idFrom(world, clusterToken, name)) return;
   const owner = `member ${formatId(id)} of cluster ${formatId(clusterId)}`;
   // The id is not derived from this cluster token and name. The member may have been added later, so compare the
   // recorded name.
@@ -189,9 +192,13 @@ export function requireOwn(
   const names = [...recorded.members, ...members].map((member) => member.name);
   // Check that the cluster token belongs to this cluster. Only the ids of the initial members are derived from it, so
   // one match is enough.
-  if (token === DEFAULT_TOKEN || names.some((each) => ids.has(memberId(idFrom(world, token, each))))) return;
+  if (
+    clusterToken === DEFAULT_CLUSTER_TOKEN ||
+    names.some((each) => ids.has(memberId(idFrom(world, clusterToken, each))))
+  )
+    return;
   throw mismatch(
-    `belongs to ${owner}, which does not have the cluster token "${token}": give another directory, or no token`,
+    `belongs to ${owner}, which does not have the cluster token "${clusterToken}": give another directory, or no token`,
   );
 }
 

@@ -28,7 +28,7 @@ export type Bootstrap =
   /** Every member starts with the same list. Ids are derived from the cluster token and the names. */
   | {
       readonly kind: "static";
-      readonly token: string;
+      readonly clusterToken: string;
       readonly members: readonly StaticMember[];
       readonly skipWaitForPeers?: boolean | undefined;
     }
@@ -54,7 +54,7 @@ export interface ReplicaOptions {
   /** Milliseconds between two ticks of Raft's clock. Default 20. */
   readonly tickMs?: number | undefined;
   /** Milliseconds between two heartbeats of the leader. Default 100. */
-  readonly heartbeatMs?: number | undefined;
+  readonly heartbeatIntervalMs?: number | undefined;
   /**
    * The election timeout in milliseconds. If a member hears nothing from the leader for this long, plus a random time
    * of up to the same length, it starts an election. At least five heartbeat intervals. Default 1,000.
@@ -101,7 +101,7 @@ export const REPLICA_FIELDS: Fields<Omit<ReplicaOptions, "name" | "bootstrap">> 
   listenPeerUrl: text,
   advertisePeerUrl: text,
   tickMs: aboveZero,
-  heartbeatMs: aboveZero,
+  heartbeatIntervalMs: aboveZero,
   electionTimeoutMs: aboveZero,
   secret: text,
   allowedOrigins: listOf(text),
@@ -129,11 +129,11 @@ export interface ReplicaWorld extends World {
 }
 
 /** The cluster token if the options have none. */
-export const DEFAULT_TOKEN = "quorate-cluster";
+export const DEFAULT_CLUSTER_TOKEN = "quorate-cluster";
 
 export const REPLICA_DEFAULTS = {
   tickMs: 20,
-  heartbeatMs: 100,
+  heartbeatIntervalMs: 100,
   electionTimeoutMs: 1_000,
   maxRequestBytes: 1_572_864,
   flushIntervalMs: 1_000,

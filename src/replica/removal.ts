@@ -25,7 +25,7 @@ export interface DepartureOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly electionTimeoutMs: number;
-  readonly heartbeatMs: number;
+  readonly heartbeatIntervalMs: number;
   readonly conf: () => ConfState;
   readonly leads: () => boolean;
   readonly isRunning: () => boolean;
@@ -66,7 +66,7 @@ export class Departure {
   }
 
   #leave(): void {
-    const { self, clock, log, heartbeatMs, conf, leads, isRunning, end } = this.#o;
+    const { self, clock, log, heartbeatIntervalMs, conf, leads, isRunning, end } = this.#o;
     if (!isRunning()) return;
     const { voters } = conf();
     const isNeeded = isVoter(conf(), self) || leads() || voters.length < 2;
@@ -82,7 +82,7 @@ export class Departure {
       );
       this.#remindsAt = clock.now() + REMIND_MS;
     }
-    clock.after(heartbeatMs, () => this.#leave());
+    clock.after(heartbeatIntervalMs, () => this.#leave());
   }
 
   #whatFor(): string {

@@ -470,7 +470,7 @@ export class Replica {
    * Transfers the leadership to another voter, or to one of `candidates` (thesis 3.10). Resolves when this member is no
    * longer the leader, or after two election timeouts.
    */
-  async handOver(candidates?: readonly MemberId[]): Promise<void> {
+  async transferLeadership(candidates?: readonly MemberId[]): Promise<void> {
     if (this.soft.role !== "leader") return;
     const status = this.#raft.status();
     const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
@@ -616,14 +616,14 @@ export class Replica {
   }
 
   #core(electionTicks: number, applied: LogIndex): Raft {
-    const { heartbeatMs, tickMs } = this.#options;
+    const { heartbeatIntervalMs, tickMs } = this.#options;
     const { hardState, base, entries } = this.#dir.recovered;
     const { random } = this.#world;
     return new Raft(
       {
         id: this.id,
         electionTicks,
-        heartbeatTicks: Math.max(1, Math.round(heartbeatMs / tickMs)),
+        heartbeatTicks: Math.max(1, Math.round(heartbeatIntervalMs / tickMs)),
         maxMessageBytes: 1 << 20,
         inflightCountMax: 256,
         // The mesh accepts more than this (`BULK_BYTES_MAX`), so that it never rejects a message of Raft's in-flight

@@ -16,10 +16,10 @@ export function checkedOptions(given: ServerOptions): CheckedOptions {
   // Copy the list: if the application changes it later, that must not change the allowed origins.
   if (given.allowedOrigins !== undefined) set.allowedOrigins = [...given.allowedOrigins];
   const all = { ...DEFAULTS, ...set } as CheckedOptions;
-  if (all.electionTimeoutMs < 5 * all.heartbeatMs || all.heartbeatMs < all.tickMs) {
+  if (all.electionTimeoutMs < 5 * all.heartbeatIntervalMs || all.heartbeatIntervalMs < all.tickMs) {
     throw badConfig("the election timeout must be at least 5 heartbeats, and a heartbeat at least one tick");
   }
-  quotaOf(all.quotaBytes);
+  quotaOf(all.quotaBackendBytes);
   parseRetention(all.autoCompactionMode, all.autoCompactionRetention);
   if (bootstrap.kind === "static" && bootstrap.members.length > 1 && all.listenPeerUrl === undefined) {
     throw badConfig("a member of a cluster needs a peer address to listen on");

@@ -1,5 +1,5 @@
 import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape, text } from "../base/validate.ts";
-import type { PageMode } from "../protocol/request-table.ts";
+import type { UiMode } from "../protocol/request-table.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 
@@ -19,7 +19,7 @@ export interface ServerOptions extends ReplicaOptions {
    * nothing ("off"). Default: "edit" if the member listens on a loopback address, else "read". The UI never gives users
    * more permissions than they have elsewhere.
    */
-  readonly ui?: PageMode | undefined;
+  readonly ui?: UiMode | undefined;
   /**
    * Whether the member serves the etcd v3 API: gRPC, and JSON under `/v3/`. With false, HTTP/2 is disabled entirely.
    * quorate's own clients, the web UI, `/metrics` and the health checks still work. Default true.
@@ -80,7 +80,7 @@ export interface ServerOptions extends ReplicaOptions {
    * The space quota: the maximum bytes that the records of the state may take. Above it, writes that need space are
    * rejected with `NO_SPACE`. Default 2 GiB, as in etcd. A negative number means no limit.
    */
-  readonly quotaBytes?: number | undefined;
+  readonly quotaBackendBytes?: number | undefined;
   /**
    * The commands that start the members on this machine, by member name. The web UI and `quorate doctor` show them.
    *
@@ -94,7 +94,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   ...REPLICA_FIELDS,
   listenClientUrl: text,
   advertiseClientUrl: text,
-  ui: oneOf<PageMode>({ off: true, status: true, read: true, edit: true }),
+  ui: oneOf<UiMode>({ off: true, status: true, read: true, edit: true }),
   etcdApi: flag,
   maxClientMemoryBytes: positive,
   maxTxnOps: positive,
@@ -108,7 +108,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   autoCompactionMode: oneOf<"periodic" | "revision">({ periodic: true, revision: true }),
   autoCompactionRetention: shape("a number or text", (value) => typeof value === "string" || typeof value === "number"),
   autoCompactionIntervalMs: aboveZero,
-  quotaBytes: integer,
+  quotaBackendBytes: integer,
   startCommands: recordOf(text),
 };
 
@@ -122,7 +122,7 @@ const OWN_DEFAULTS = {
   maxWatchers: 262_144,
   autoCompactionMode: "periodic",
   autoCompactionIntervalMs: 300_000,
-  quotaBytes: 0,
+  quotaBackendBytes: 0,
 } as const;
 
 export const DEFAULTS: typeof REPLICA_DEFAULTS & typeof OWN_DEFAULTS = { ...REPLICA_DEFAULTS, ...OWN_DEFAULTS };

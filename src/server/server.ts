@@ -37,7 +37,7 @@ import { ClientSessionKeeper } from "./background/session-expiry.ts";
 import { type CheckedOptions, checkedOptions } from "./checked-options.ts";
 import { InProcessChannel } from "./listeners/in-process.ts";
 import { Listeners } from "./listeners/listeners.ts";
-import { MetricsSink, Vitals } from "./metrics/stats.ts";
+import { MetricsSink, StatsCollector } from "./metrics/stats.ts";
 import type { ServerOptions } from "./options.ts";
 import type { Service } from "./service.ts";
 import { userHandlers } from "./services/auth.ts";
@@ -71,7 +71,7 @@ export class Server implements Service {
   readonly #queues: Queues;
   readonly #members: MemberService;
   readonly #status: MemberStatus;
-  readonly #vitals: Vitals;
+  readonly #stats: StatsCollector;
   readonly #listeners: Listeners;
   /** The observers of the replica's events. */
   readonly #parts: readonly Part[];
@@ -105,7 +105,7 @@ export class Server implements Service {
       await server.#start();
       return server;
     } catch (error) {
-      await server.close({ handOver: false });
+      await server.close({ transferLeadership: false });
       // If the member itself failed in the meantime, that is the root cause.
       throw (await server.stopped) ?? error;
     }
@@ -149,7 +149,7 @@ export class Server implements Service {
     this.#watches = new Watches({ ...on, retention, observe: (...asked) => this.#queues.observe(...asked) });
     this.#status = new MemberStatus({ ...on, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
-    this.#vitals = new Vitals({
+    this.#stats = new StatsCollector({
       ...{ ...on, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
       listeners: this.#listeners.etcd.meter,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
@@ -160,7 +160,7 @@ export class Server implements Service {
     this.#parts = [
       // Only counts leader changes and snapshots.
       this.#status,
-      this.#vitals,
+      this.#stats,
       // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
       leases,
       // Checks the size of the state after each entry.
@@ -185,7 +185,7 @@ export class Server implements Service {
     this.#dispatcher = new Dispatcher(replica, gate, quota, this.#answers, clock, requestTimeoutMs, {
       ...kvHandlers(served),
       ...leaseHandlers(served),
-      ...maintenanceHandlers({ ...served, memberStatus: this.#status, vitals: this.#vitals }),
+      ...maintenanceHandlers({ ...served, memberStatus: this.#status, stats: this.#stats }),
       ...this.#members.handlers,
       ...this.#queues.handlers,
       ...userHandlers(served),
@@ -200,19 +200,19 @@ export class Server implements Service {
     this.#publisher.publish();
   }
 
-  /** Transfers leadership first, unless `handOver` is false. Idempotent. */
-  async close({ handOver = true }: { readonly handOver?: boolean } = {}): Promise<void> {
+  /** Transfers leadership first, unless `transferLeadership` is false. Idempotent. */
+  async close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
     if (!this.#closeCalled && !this.#replica.isOver) {
       this.#closeCalled = true;
-      this.#shutDown(handOver).catch((error) => this.#replica.fail(error));
+      this.#shutDown(transferLeadership).catch((error) => this.#replica.fail(error));
     }
     // Also resolves if the member fails before it is closed.
     await this.stopped;
   }
 
-  async #shutDown(handOver: boolean): Promise<void> {
+  async #shutDown(transferLeadership: boolean): Promise<void> {
     const replica = this.#replica;
-    if (handOver) await replica.handOver();
+    if (transferLeadership) await replica.transferLeadership();
     if (replica.isOver) return;
     // Fail the lock waiters before the replica stops: each has a key in the queue, and must still delete it.
     this.#queues.end(new StoreError("STOPPED"));
@@ -234,8 +234,8 @@ export class Server implements Service {
     switch (request.kind) {
       case "memberPromote":
         return this.#members.servePromote(request, deadline);
-      case "vitals":
-        return Promise.resolve(this.#vitals.own(request));
+      case "stats":
+        return Promise.resolve(this.#stats.own(request));
       case "hashKv":
         return this.#hashKv(request.revision ?? 0, deadline);
       case "leaseKeepAlive":
@@ -314,7 +314,7 @@ export class Server implements Service {
   }
 
   get hasStateHashMismatch(): boolean {
-    return this.#vitals.consistency.hasMismatch;
+    return this.#stats.consistency.hasMismatch;
   }
 
   onLeader(changed: () => void): void {
@@ -351,7 +351,7 @@ export class Server implements Service {
   }
 
   metricsPage(): Promise<string> {
-    return this.#vitals.page();
+    return this.#stats.page();
   }
 
   /**
@@ -378,7 +378,7 @@ export class Server implements Service {
     return this.#status.status();
   }
 
-  measured(): ReturnType<Vitals["measured"]> {
-    return this.#vitals.measured();
+  measured(): ReturnType<StatsCollector["measured"]> {
+    return this.#stats.measured();
   }
 }

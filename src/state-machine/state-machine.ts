@@ -27,8 +27,8 @@ import { Lessor, LessorLoader, LOADED_AT_ONCE, type LoadedLeases } from "../leas
 import { levelSpan } from "../protocol/folders.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isOneKey } from "../protocol/range.ts";
-import type { LevelRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
-import type { Alarm, HashKvResult, LevelResult, RangeResult, Result, TxnResult } from "../protocol/responses.ts";
+import type { ChildrenRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { Alarm, ChildrenResult, HashKvResult, RangeResult, Result, TxnResult } from "../protocol/responses.ts";
 import { Access } from "./access.ts";
 import { AlarmStore } from "./alarms.ts";
 import { type ApplyContext, type OperationCounts, startCommand } from "./apply.ts";
@@ -543,7 +543,7 @@ export class Machine {
    * Starts a read of the children (folders and keys) of a prefix. Omits keys that the user may not read. Throws the
    * errors of `startRange`.
    */
-  startLevel(request: LevelRequest, user: number): SlicedRead<LevelResult> {
+  startLevel(request: ChildrenRequest, user: number): SlicedRead<ChildrenResult> {
     const store = this.store;
     const current = store.revision;
     const at = store.readRevision(request.revision, current);

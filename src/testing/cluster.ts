@@ -11,8 +11,8 @@ import type { Bootstrap } from "../replica/options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { connectChannel } from "../transport/client-channel.ts";
-import type { FaultControls, LinkTrouble } from "./nemesis.ts";
-import { type Power, type ProcessWorld, SimulatedWorld } from "./world.ts";
+import type { FaultControls, LinkFaults } from "./nemesis.ts";
+import { type CrashMode, type ProcessWorld, SimulatedWorld } from "./world.ts";
 
 /** Options of `SimulatedCluster`. */
 export interface ClusterOptions {
@@ -147,7 +147,7 @@ export class SimulatedCluster implements FaultControls {
     Server.open(world, {
       ...this.#options.server,
       name,
-      bootstrap: this.#joins.get(name) ?? { kind: "static", token: "simulation", members },
+      bootstrap: this.#joins.get(name) ?? { kind: "static", clusterToken: "simulation", members },
       listenPeerUrl: `ws://${name}:7401`,
       listenClientUrl: SimulatedCluster.clientUrl(name),
     }).then(
@@ -176,20 +176,20 @@ export class SimulatedCluster implements FaultControls {
       return;
     }
     this.#note("ended by a fault", name, `${how}: ${code}`);
-    this.kill(name, "stays");
+    this.kill(name, "process");
     if (damaged && DAMAGE.includes(code)) void this.replace(name);
   }
 
-  /** Kills a member. Its disk keeps all ("stays"), none ("cut") or a part ("torn") of the unsynced data. */
-  kill(name: string, power: Power): void {
+  /** Kills a member. Its disk keeps all ("process"), none ("power loss") or a part ("torn write") of the unsynced data. */
+  kill(name: string, mode: CrashMode): void {
     const host = this.world.host(name);
     if (!host.up) return;
     const server = this.#servers.get(name);
     this.#servers.delete(name);
-    host.kill(power);
+    host.kill(mode);
     server?.kill();
     // Record the id, because `checkSerializable` compares it with the ids in the responses.
-    this.#note("stop", this.#ids.get(name) ?? "", `${name}, power ${power}`);
+    this.#note("stop", this.#ids.get(name) ?? "", `${name}, power ${mode}`);
   }
 
   /**
@@ -254,16 +254,16 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /** Creates a one-way network partition: drops all messages from one member to another. */
-  cut(from: string, to: string): void {
+  partition(from: string, to: string): void {
     this.world.network.cut(from, to);
   }
 
-  healCuts(): void {
+  heal(): void {
     for (const from of this.names) for (const to of this.names) if (from !== to) this.world.network.heal(from, to);
   }
 
   /** Drops, duplicates, reorders or delays messages between all members. `undefined` removes all these link faults. */
-  trouble(trouble: Partial<LinkTrouble> | undefined): void {
+  setLinkFaults(trouble: Partial<LinkFaults> | undefined): void {
     const { network } = this.world;
     for (const from of this.names) {
       for (const to of this.names) {
@@ -325,12 +325,12 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /** Corrupts a member's disk by flipping a few bits. If the member detects the corruption, it is replaced. */
-  damage(name: string): string {
+  corruptDisk(name: string): string {
     if (!this.#names.includes(name)) return "gone";
     // If two disks were corrupt, or one while a new voter has not started yet, the quorum could be lost permanently.
     if (this.#damaged !== undefined || this.#changesUnderWay > 0) return "not while another is replaced";
     this.#tolerate(name, DAMAGE);
-    this.kill(name, "stays");
+    this.kill(name, "process");
     // Flip several bits, because a single flip often hits data that is never read again.
     const { disk } = this.world.host(name);
     const flips = Array.from({ length: randomInt(this.#random, 1, 16) }, () => disk.flip());
@@ -346,24 +346,24 @@ export class SimulatedCluster implements FaultControls {
   replace(name: string): Promise<void> {
     return this.#change(this.#damaged ?? name, async (name) => {
       this.#tolerate(name, ["MEMBER_REMOVED"]);
-      this.kill(name, "cut");
+      this.kill(name, "power loss");
       await this.#remove(name);
       this.#generations += 1;
       await this.#add(`${name.split("-", 1)[0]}-${this.#generations}`, this.#random() < 0.5);
     });
   }
 
-  /** Adds a learner, promotes it, and removes it after `stayMs`. Does nothing while a member has a corrupt disk. */
-  async visit(stayMs: number): Promise<void> {
+  /** Adds a learner, promotes it, and removes it after `durationMs`. Does nothing while a member has a corrupt disk. */
+  async addTemporaryMember(durationMs: number): Promise<void> {
     if (this.#damaged !== undefined) return;
     await this.#change(undefined, async () => {
       this.#generations += 1;
       const name = `guest-${this.#generations}`;
       await this.#add(name, true);
-      await sleep(this.world.clock, stayMs);
+      await sleep(this.world.clock, durationMs);
       this.#tolerate(name, ["MEMBER_REMOVED"]);
       await this.#remove(name);
-      this.kill(name, "stays");
+      this.kill(name, "process");
     });
   }
 
@@ -377,7 +377,7 @@ export class SimulatedCluster implements FaultControls {
     const victim = voters.map((id) => this.nameOf(id)).find((name) => name !== undefined && name !== leader);
     if (leader === undefined || victim === undefined) return false;
     this.stallDisk(victim, true);
-    this.kill(leader, "stays");
+    this.kill(leader, "process");
     let crashed = false;
     for (let waited = 0; waited < CANDIDATE_WAIT_MS && !crashed; waited += 2) {
       await sleep(this.world.clock, 2);
@@ -385,7 +385,7 @@ export class SimulatedCluster implements FaultControls {
       if (status === undefined || status.role === "leader") break;
       if (status.role !== "candidate" || status.voteDurable) continue;
       await sleep(this.world.clock, randomInt(this.#random, 0, 20));
-      this.kill(victim, "cut");
+      this.kill(victim, "power loss");
       crashed = true;
     }
     this.stallDisk(victim, false);

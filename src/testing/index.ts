@@ -10,7 +10,7 @@
 
 export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
 export type { VirtualClock } from "./virtual-clock.ts";
-export { type Host, type Power, SimulatedWorld, type WorldOptions } from "./world.ts";
+export { type CrashMode, type Host, SimulatedWorld, type WorldOptions } from "./world.ts";
 
 // --- Faults: docs/guide/testing.md ---
 
@@ -19,7 +19,7 @@ export {
   FAULT_KINDS,
   type FaultControls,
   type FaultKind,
-  type LinkTrouble,
+  type LinkFaults,
   Nemesis,
   type NemesisOptions,
 } from "./nemesis.ts";
@@ -43,10 +43,10 @@ export {
 // --- Checkers: docs/guide/testing.md ---
 
 export {
+  type CommittedWrite,
   type Contention,
   checkFencing,
-  type Effect,
-  type LandedEffect,
+  type FencedWrite,
   type Pause,
   type Tenure,
 } from "./checkers/fencing.ts";

@@ -19,7 +19,7 @@ import {
 } from "../base/validate.ts";
 import { type Clock, sleep } from "../platform/clock.ts";
 import type { FaultEvent } from "./history.ts";
-import type { Power } from "./world.ts";
+import type { CrashMode } from "./world.ts";
 
 export const FAULT_KINDS = [
   "partition",
@@ -57,7 +57,7 @@ export const FAULT_KINDS = [
 export type FaultKind = (typeof FAULT_KINDS)[number] | "sleeping leader";
 
 /** The probabilities that a message is lost, duplicated or reordered, and its delay. */
-export interface LinkTrouble {
+export interface LinkFaults {
   readonly loss: number;
   readonly duplicate: number;
   readonly reorder: number;
@@ -70,11 +70,11 @@ export interface FaultControls {
   /** The leader, if it is known. */
   readonly leader: string | undefined;
   /** Creates a one-way network partition: drops all messages from one member to the other. */
-  cut(from: string, to: string): void;
+  partition(from: string, to: string): void;
   /** Heals all network partitions. */
-  healCuts(): void;
-  trouble(trouble: Partial<LinkTrouble> | undefined): void;
-  kill(name: string, power: Power): void;
+  heal(): void;
+  setLinkFaults(setLinkFaults: Partial<LinkFaults> | undefined): void;
+  kill(name: string, mode: CrashMode): void;
   /** Starts a member. Does nothing if it is running. */
   start(name: string): void;
   stallDisk(name: string, stalled: boolean): void;
@@ -89,11 +89,11 @@ export interface FaultControls {
   /** Compacts the history up to some revision. */
   compact(): void;
   /** Corrupts a member's disk, unless another disk is already corrupt. Returns a description for the history. */
-  damage(name: string): string;
+  corruptDisk(name: string): string;
   /** Removes a member and its disk, and adds a new member in its place. */
   replace(name: string): Promise<void>;
-  /** Adds a member, and removes it after `stayMs`. */
-  visit(stayMs: number): Promise<void>;
+  /** Adds a member, and removes it after `durationMs`. */
+  addTemporaryMember(durationMs: number): Promise<void>;
   /** Crashes a candidate before its vote is persisted. Returns false if no member became a candidate. */
   crashCandidate(): Promise<boolean>;
 }
@@ -136,7 +136,7 @@ const OPTIONS: Shape<NemesisOptions> = object(
 export type CustomFault = (strike: {
   readonly random: RandomSource;
   /** A random duration for this fault, in milliseconds. Some are shorter than an election, others longer. */
-  readonly lastingMs: number;
+  readonly durationMs: number;
   begin(detail: string): void;
   end(detail: string): void;
   wait(ms: number): Promise<void>;
@@ -176,8 +176,8 @@ export class Nemesis {
     this.#stopping = true;
     await Promise.all(this.#running);
     const { controls } = this.#options;
-    controls.healCuts();
-    controls.trouble(undefined);
+    controls.heal();
+    controls.setLinkFaults(undefined);
     for (const name of controls.names) {
       controls.stallDisk(name, false);
       controls.pause(name, false);
@@ -211,7 +211,7 @@ export class Nemesis {
     const end = (detail: string): void => onFault({ fault: drawn, id, phase: "end", detail });
     const custom = this.#options.custom?.[drawn];
     if (custom !== undefined) {
-      await custom({ random, lastingMs: lasting, begin, end, wait: (ms) => this.#wait(ms) });
+      await custom({ random, durationMs: lasting, begin, end, wait: (ms) => this.#wait(ms) });
       return;
     }
     const kind = drawn as FaultKind;
@@ -244,12 +244,12 @@ export class Nemesis {
     const part = (some: Iterable<string>, rest: readonly string[], bothWays = true): void => {
       for (const from of some) {
         for (const to of rest) {
-          if (from !== to) controls.cut(from, to);
-          if (from !== to && bothWays) controls.cut(to, from);
+          if (from !== to) controls.partition(from, to);
+          if (from !== to && bothWays) controls.partition(to, from);
         }
       }
     };
-    const healCuts = (): void => controls.healCuts();
+    const heal = (): void => controls.heal();
     switch (kind) {
       case "partition":
       case "one-way partition": {
@@ -257,11 +257,11 @@ export class Nemesis {
         if (side.size === 0) side.add(name);
         else if (side.size === controls.names.length) side.delete(name);
         const rest = controls.names.filter((each) => !side.has(each));
-        return strike([...side].join(" "), () => part(side, rest, kind === "partition"), healCuts, { ended: "" });
+        return strike([...side].join(" "), () => part(side, rest, kind === "partition"), heal, { ended: "" });
       }
       case "partial partition": {
         const other = pick();
-        return strike(`${name} ${other}`, () => part([name], [other]), healCuts, { ended: "" });
+        return strike(`${name} ${other}`, () => part([name], [other]), heal, { ended: "" });
       }
       case "loss":
       case "duplication":
@@ -274,24 +274,24 @@ export class Nemesis {
           reordering: { reorder: much * 0.5 },
           "slow links": { delayMs: much * 800 },
         }[kind];
-        const heal = (): void => controls.trouble(undefined);
-        return strike(much.toFixed(3), () => controls.trouble(trouble), heal, { ended: "" });
+        const heal = (): void => controls.setLinkFaults(undefined);
+        return strike(much.toFixed(3), () => controls.setLinkFaults(trouble), heal, { ended: "" });
       }
       case "kill":
       case "power cut":
       case "torn batch": {
-        const power = ({ kill: "stays", "power cut": "cut", "torn batch": "torn" } as const)[kind];
+        const mode = ({ kill: "process", "power cut": "power loss", "torn batch": "torn write" } as const)[kind];
         const ms = kind === "torn batch" ? lasting / 4 : lasting;
         return strike(
           name,
-          () => controls.kill(name, power),
+          () => controls.kill(name, mode),
           () => controls.start(name),
           { ms },
         );
       }
       case "power cut of all": {
         begin("");
-        for (const each of controls.names) controls.kill(each, "cut");
+        for (const each of controls.names) controls.kill(each, "power loss");
         for (const each of controls.names) {
           await this.#wait(random() * 500);
           controls.start(each);
@@ -309,7 +309,7 @@ export class Nemesis {
         // For a while, clients still write to the isolated leader. When it rejoins, it must truncate these entries from
         // its log.
         const leader = controls.leader ?? name;
-        return strike(leader, () => part([leader], others(leader)), healCuts, { ms: 1_500 + lasting / 2 });
+        return strike(leader, () => part([leader], others(leader)), heal, { ms: 1_500 + lasting / 2 });
       }
       case "sleeping leader": {
         // The leader is paused while the others replace it. It resumes while still partitioned, and believes that it is
@@ -322,7 +322,7 @@ export class Nemesis {
         await this.#wait(random() * 1_500);
         controls.pause(leader, false);
         await this.#wait(200 + random() * 800);
-        controls.healCuts();
+        controls.heal();
         end(leader);
         return;
       }
@@ -330,7 +330,7 @@ export class Nemesis {
         // The other members form two halves that cannot reach each other. `name` reaches both (B32).
         const left = others(name).filter((_, i) => i % 2 === 0);
         const right = others(name).filter((_, i) => i % 2 === 1);
-        return strike(name, () => part(left, right), healCuts);
+        return strike(name, () => part(left, right), heal);
       }
       case "flapping links": {
         begin(name);
@@ -338,7 +338,7 @@ export class Nemesis {
           const away = 20 + random() * 300;
           part([name], others(name));
           await this.#wait(away);
-          controls.healCuts();
+          controls.heal();
           const well = 20 + random() * 300;
           await this.#wait(well);
           left -= away + well;
@@ -349,7 +349,7 @@ export class Nemesis {
       case "kill of several": {
         const victims = controls.names.filter(() => random() < 0.6);
         begin(victims.join(" "));
-        for (const victim of victims) controls.kill(victim, random() < 0.5 ? "stays" : "cut");
+        for (const victim of victims) controls.kill(victim, random() < 0.5 ? "process" : "power loss");
         await this.#wait(lasting / 2);
         for (const victim of victims) {
           controls.start(victim);
@@ -359,7 +359,7 @@ export class Nemesis {
         return;
       }
       case "bit flip":
-        begin(`${name}: ${controls.damage(name)}`);
+        begin(`${name}: ${controls.corruptDisk(name)}`);
         end(name);
         return;
       case "disk full":
@@ -369,7 +369,7 @@ export class Nemesis {
           () => {
             controls.fillDisk(name, false);
             // The member has probably stopped because its disk was full, so restart it.
-            controls.kill(name, "stays");
+            controls.kill(name, "process");
             controls.start(name);
           },
         );
@@ -387,7 +387,7 @@ export class Nemesis {
       case "member replacement":
         return once(name, () => controls.replace(name));
       case "membership change":
-        return once("", () => controls.visit(lasting));
+        return once("", () => controls.addTemporaryMember(lasting));
       case "compaction":
         return once("", () => controls.compact());
       case "candidate crash":

@@ -199,8 +199,8 @@ export class SimulatedWorld {
   }
 }
 
-/** What a crash does to the disk: "stays" keeps everything, "cut" loses unsynced data, and "torn" keeps part of it. */
-export type Power = "stays" | "cut" | "torn";
+/** What a crash does to the disk: "process" keeps everything, "power loss" loses unsynced data, and "torn write" keeps part of it. */
+export type CrashMode = "process" | "power loss" | "torn write";
 
 /** A simulated machine. Its disk and its clock outlive its processes. */
 export class Host {
@@ -278,14 +278,14 @@ export class Host {
     };
   }
 
-  /** Kills the process on this host, and breaks its connections. `power` says what happens to the disk. */
-  kill(power: Power): void {
+  /** Kills the process on this host, and breaks its connections. `mode` says what happens to the disk. */
+  kill(mode: CrashMode): void {
     this.#pauseGate.resume();
     this.#lifeGate?.stop();
     this.#lifeGate = undefined;
     this.#world.network.crash(this.name);
-    if (power === "cut") this.disk.crash();
-    else if (power === "torn") this.disk.crash({ keepUnsynced: "holes", tear: true });
+    if (mode === "power loss") this.disk.crash();
+    else if (mode === "torn write") this.disk.crash({ keepUnsynced: "holes", tear: true });
     else this.disk.release();
   }
 

@@ -10,7 +10,7 @@ import {
   type WatchOutlet,
   type WatchStreamOptions,
 } from "../protocol/channel.ts";
-import type { WatchResponse } from "../protocol/watch.ts";
+import type { WireWatchResponse } from "../protocol/watch.ts";
 import { type MemoryAccount, unlimitedAccount } from "./memory-budget.ts";
 
 type ServedRequest = Parameters<ServedWatch["request"]>[0];
@@ -30,7 +30,7 @@ export interface WatchFlowHost {
   readonly account?: MemoryAccount | undefined;
   open(outlet: WatchOutlet): ServedWatch;
   /** Sends the message, and returns how many bytes of the window it has used. */
-  deliver(response: WatchResponse): number;
+  deliver(response: WireWatchResponse): number;
   /**
    * False while too many bytes are queued in the connection. When there is capacity again, the host calls
    * `WatchFlow.resume()`.
@@ -74,7 +74,7 @@ export class WatchFlow {
   }
 
   /** A compacted watcher keeps its id and its memory until the client cancels it. */
-  #count({ created, canceled, compactRevision, watchId }: WatchResponse): void {
+  #count({ created, canceled, compactRevision, watchId }: WireWatchResponse): void {
     if (created) {
       const cost = this.#creating.shift() ?? 0;
       if (canceled) this.#charge(-cost);

@@ -1,7 +1,7 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
 import { useRef } from "preact/hooks";
 import { findings } from "../health/checks.ts";
-import type { MemberVitals, Sample } from "../health/stats.ts";
+import type { MemberStats, Sample } from "../health/stats.ts";
 import { Findings, sentence } from "./health-issues.tsx";
 import { useChoice } from "./location.ts";
 import { Trouble, useAnswer, useSession } from "./session.tsx";
@@ -13,18 +13,18 @@ const SPANS = { "15 min": 15 * MINUTE, "1 hour": 60 * MINUTE };
 /** One hour of responses. */
 const ANSWERS_MAX = (60 * MINUTE) / REFRESH_MS;
 
-type ClusterVitals = readonly MemberVitals[];
+type ClusterVitals = readonly MemberStats[];
 
-const nameOf = ({ member }: MemberVitals): string => member.name || member.id.toString(16);
+const nameOf = ({ member }: MemberStats): string => member.name || member.id.toString(16);
 
-const byName = (members: readonly MemberVitals[]): readonly MemberVitals[] =>
+const byName = (members: readonly MemberStats[]): readonly MemberStats[] =>
   [...members].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
 
 export function Cluster() {
   const { isEtcd, cutAt } = useSession();
   const answers = useRef<readonly ClusterVitals[]>([]);
   const { answer, error } = useAnswer(async (client, signal) => {
-    const { members } = await client.vitals({ signal, timeoutMs: REFRESH_MS });
+    const { members } = await client.stats({ signal, timeoutMs: REFRESH_MS });
     answers.current = [...answers.current, byName(members)].slice(-ANSWERS_MAX);
     return answers.current;
   }, REFRESH_MS);
@@ -73,13 +73,13 @@ export function Cluster() {
 
 /** Appends the latest stats of each response since `past` to the samples of `past`. */
 function continued(past: ClusterVitals, answers: readonly ClusterVitals[], spanMs: number): ClusterVitals {
-  return answers.at(-1)!.map((vitals) => {
-    const same = (all: ClusterVitals) => all.find(({ member }) => member.id === vitals.member.id);
+  return answers.at(-1)!.map((stats) => {
+    const same = (all: ClusterVitals) => all.find(({ member }) => member.id === stats.member.id);
     const old = same(past)?.samples ?? [];
     const fresh = answers.flatMap((all) => same(all)?.now ?? []).filter(({ time }) => time > (old.at(-1)?.time ?? 0));
     const samples = [...old, ...fresh];
     const from = (samples.at(-1)?.time ?? 0) - spanMs;
-    return { ...vitals, samples: samples.filter(({ time }) => time >= from) };
+    return { ...stats, samples: samples.filter(({ time }) => time >= from) };
   });
 }
 
@@ -89,7 +89,7 @@ function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] })
   const present = answers.at(-1)!.filter(({ now }) => now !== undefined).length;
   // The history is a hundred times as large as the latest stats. So refetch it only when a member comes or goes.
   const { answer } = useAnswer(
-    (client, signal) => client.vitals({ signal, pastMs: SPANS[span] }),
+    (client, signal) => client.stats({ signal, pastMs: SPANS[span] }),
     Infinity,
     span,
     present,
@@ -138,7 +138,7 @@ function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] })
 /** 0 means that nothing was measured. */
 const milliseconds = (ms: number): string => (ms === 0 ? "–" : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
 
-function outlook(members: readonly MemberVitals[], leader: MemberVitals): string {
+function outlook(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
   const spare = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
   const next =
@@ -156,8 +156,8 @@ function Members({
   members,
   leader,
 }: {
-  readonly members: readonly MemberVitals[];
-  readonly leader: MemberVitals | undefined;
+  readonly members: readonly MemberStats[];
+  readonly leader: MemberStats | undefined;
 }) {
   const { isEtcd } = useSession();
   const last = leader?.now?.lastIndex ?? Math.max(...members.map(({ now }) => now?.lastIndex ?? 0));
@@ -182,8 +182,8 @@ function Members({
         </tr>
       </thead>
       <tbody>
-        {members.map((vitals, i) => {
-          const { member, now, error, version } = vitals;
+        {members.map((stats, i) => {
+          const { member, now, error, version } = stats;
           // If the member does not respond, the leader still knows its last index.
           const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
           const behind = Math.max(0, last - index);
@@ -192,8 +192,8 @@ function Members({
             <tr key={String(member.id)} class={`m${i % 5}`}>
               <td>
                 <i aria-hidden="true" />
-                <b>{nameOf(vitals)}</b>
-                {vitals === leader && <span class="chip leads">leads</span>}
+                <b>{nameOf(stats)}</b>
+                {stats === leader && <span class="chip leads">leads</span>}
                 {member.isLearner && <span class="chip">learner</span>}
                 <small>{member.clientUrls[0]?.replace(/^\w+:\/\//, "")}</small>
               </td>
@@ -213,13 +213,13 @@ function Members({
                   <td data-head="memory">{isEtcd ? "–" : bytes(now.memoryBytes)}</td>
                   <td data-head="data">
                     {bytes(now.dbSizeInUseBytes)}
-                    {now.quotaBytes > 0 && (
+                    {now.quotaBackendBytes > 0 && (
                       <meter
                         min={0}
-                        max={now.quotaBytes}
-                        high={now.quotaBytes * 0.8}
+                        max={now.quotaBackendBytes}
+                        high={now.quotaBackendBytes * 0.8}
                         value={now.dbSizeInUseBytes}
-                        aria-label={`of ${bytes(now.quotaBytes)}`}
+                        aria-label={`of ${bytes(now.quotaBackendBytes)}`}
                       />
                     )}
                   </td>
@@ -239,7 +239,7 @@ function Members({
 
 interface PlotProps {
   readonly title: string;
-  readonly members: readonly MemberVitals[];
+  readonly members: readonly MemberStats[];
   readonly leaderOnly?: boolean;
   readonly of: (now: Sample, before: Sample) => number;
   readonly format: (value: number) => string;

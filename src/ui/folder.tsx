@@ -31,7 +31,7 @@ interface Work extends FolderProps {
   readonly signal: AbortSignal;
 }
 
-/** The keys after `after`, up to and including `last`. Without these two, the whole folder. */
+/** The keys after `startAfter`, up to and including `last`. Without these two, the whole folder. */
 interface Part {
   readonly after?: Uint8Array;
   readonly last?: Uint8Array;
@@ -41,7 +41,7 @@ interface Part {
 /** Reads the keys, without values, in batches. */
 async function* groups({ client, name, signal }: Work, limit: number, { after = EMPTY, last, revision }: Part = {}) {
   for (let more = true; more; ) {
-    const level = await client.level(name, { separator: NO_KEY, after, limit, revision, signal });
+    const level = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
     const all = level.entries.map(({ key }) => key);
     const keys = last === undefined ? all : all.filter((key) => compareBytes(key, last) <= 0);
     if (keys.length > 0) yield { after, keys };

@@ -11,8 +11,8 @@ import { type Found, useSearch } from "./search.ts";
 import { SessionContext, Trouble, useAnswer, useFocus, useSession } from "./session.tsx";
 import { fromAddress, grouped, keyName, many, toAddress } from "./text.ts";
 
-type Level = Awaited<ReturnType<Client["level"]>>;
-type LevelOptions = NonNullable<Parameters<Client["level"]>[1]>;
+type Level = Awaited<ReturnType<Client["children"]>>;
+type ChildrenOptions = NonNullable<Parameters<Client["children"]>[1]>;
 
 const SCREEN = 200;
 
@@ -43,19 +43,19 @@ const name = toAddress;
 type OpenFolders = ReadonlyMap<string, number>;
 
 /** Reads `count` entries. The member returns at most 1,000 per response. */
-async function readLevel(client: Client, folder: Uint8Array, count: number, options: LevelOptions): Promise<Level> {
-  let level = await client.level(folder, { limit: count, ...options });
+async function readLevel(client: Client, folder: Uint8Array, count: number, options: ChildrenOptions): Promise<Level> {
+  let level = await client.children(folder, { limit: count, ...options });
   const entries = [...level.entries];
   while (level.more && entries.length < count) {
     const after = entries.at(-1)!.key;
-    level = await client.level(folder, { after, limit: count - entries.length, ...options });
+    level = await client.children(folder, { startAfter: after, limit: count - entries.length, ...options });
     entries.push(...level.entries);
   }
   return { ...level, entries };
 }
 
 /** Reads the children of all open folders. */
-async function readTree(client: Client, root: string, open: OpenFolders, options: LevelOptions) {
+async function readTree(client: Client, root: string, open: OpenFolders, options: ChildrenOptions) {
   const levels = new Map<string, Level>();
   const read = async (folder: string): Promise<void> => {
     const level = await readLevel(client, fromAddress(folder), open.get(folder) ?? SCREEN, options);

@@ -66,7 +66,7 @@ async function heldSince(client: Client, name: Uint8Array, token: number, signal
 /** `known` has the queues of the last response. */
 async function read(client: Client, { isEtcd, leader }: PageSession, known: readonly Queue[], signal: AbortSignal) {
   const timeoutMs = leader === undefined && !isEtcd ? LEADERLESS_MS : REFRESH_MS;
-  const { header, leases, more } = await client.lease.details({ by: "end", signal, timeoutMs });
+  const { header, leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
   const names = new Map<string, Uint8Array>();
   for (const { id, key } of leases) {

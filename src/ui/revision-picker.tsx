@@ -23,7 +23,7 @@ export interface Revisions {
 
 /** The current stats of the member that serves the web UI. */
 async function ownSample(client: Client, signal: AbortSignal) {
-  const { header, result } = await client.request({ kind: "vitals", own: true }, { signal });
+  const { header, result } = await client.request({ kind: "stats", own: true }, { signal });
   const { now, ownCommand } = named(result).find(({ member }) => member.id === header.memberId)!;
   return { ...now!, ownCommand };
 }
@@ -38,7 +38,7 @@ export async function ownRevisions(client: Client, isEtcd: boolean, signal: Abor
 async function firstOf(client: Client, last: number, signal: AbortSignal): Promise<number> {
   try {
     // No key has this prefix, so the member responds without reading keys.
-    await client.level(NO_KEY, { limit: 1, revision: 1, signal });
+    await client.children(NO_KEY, { limit: 1, revision: 1, signal });
     return 1;
   } catch (error) {
     // A real etcd rejects this request for users who may not read all keys.
@@ -59,7 +59,7 @@ export function useMoments(newest: Moment | undefined): readonly Moment[] {
   if (newest !== undefined) seen.current = joined(seen.current, [newest]);
   // A restarted member has lost its earlier samples, so take the member with the longest history.
   const { answer: past } = useAnswer(async (client, signal) => {
-    const { members } = await client.vitals({ pastMs: HOUR_MS, signal });
+    const { members } = await client.stats({ pastMs: HOUR_MS, signal });
     const begin = (samples: readonly Moment[]): number => samples[0]?.time ?? Infinity;
     return members
       .map(({ samples, now }) => [...samples, ...(now === undefined ? [] : [now])])

@@ -32,7 +32,13 @@ async function find(
   let looked = 0;
   let after: Uint8Array = EMPTY;
   for (let more = true; more && keys.length < FOUND_MAX; ) {
-    const page = await client.level("", { separator: NO_KEY, after, revision, serializable: true, signal });
+    const page = await client.children("", {
+      separator: NO_KEY,
+      startAfter: after,
+      revision,
+      serializable: true,
+      signal,
+    });
     for (const { key } of page.entries) {
       const name = keyName(key);
       // The tree already shows the keys with this prefix.

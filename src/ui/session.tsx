@@ -6,7 +6,7 @@ import { connectHeard } from "../browser/connect.ts";
 import type { Client } from "../client/client.ts";
 import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
-import type { PageMode } from "../protocol/request-table.ts";
+import type { UiMode } from "../protocol/request-table.ts";
 
 /** When the tab has been hidden for this long, the web UI closes its connection. */
 const HIDDEN_MS = 30_000;
@@ -22,7 +22,7 @@ const RETRY_MS = 2_000;
 
 /** What the server reports to the web UI in its response headers. */
 export interface Served {
-  readonly mode: PageMode;
+  readonly mode: UiMode;
   /** True if `quorate ui` shows a real etcd, which has fewer stats. */
   readonly isEtcd: boolean;
   readonly version: string;
@@ -69,7 +69,7 @@ export async function servedAs(): Promise<Served | "login"> {
   const { headers, status, type } = await fetch("./", { method: "HEAD", redirect: "manual" });
   if (type === "opaqueredirect" || status === 401 || status === 403) return "login";
   return {
-    mode: (headers.get("quorate-ui") ?? "read") as PageMode,
+    mode: (headers.get("quorate-ui") ?? "read") as UiMode,
     isEtcd: headers.get("quorate-store") === "etcd",
     version: headers.get("quorate-version") ?? "",
     user: decodeURIComponent(headers.get("quorate-user") ?? "") || undefined,

@@ -6,7 +6,7 @@ import { isJson, layOut } from "./json.ts";
 export const BYTES_MAX = 4_096;
 
 /**
- * Random bytes that no key contains. With this separator, `client.level()` finds no folders and returns a flat list of
+ * Random bytes that no key contains. With this separator, `client.children()` finds no folders and returns a flat list of
  * keys.
  */
 export const NO_KEY: Uint8Array = crypto.getRandomValues(new Uint8Array(16));

@@ -60,7 +60,7 @@ export class Stage {
   }
 
   end(): void {
-    for (const name of this.cluster.names) this.cluster.kill(name, "stays");
+    for (const name of this.cluster.names) this.cluster.kill(name, "process");
     for (const server of this.#others) server.kill();
   }
 
@@ -94,8 +94,8 @@ export class Stage {
   cut(name: string): void {
     for (const other of this.cluster.names) {
       if (other === name) continue;
-      this.cluster.cut(name, other);
-      this.cluster.cut(other, name);
+      this.cluster.partition(name, other);
+      this.cluster.partition(other, name);
     }
   }
 
@@ -110,7 +110,7 @@ export class Stage {
     change: (world: ProcessWorld) => ProcessWorld = (world) => world,
   ): Promise<Server> {
     const host = this.world.host(name);
-    if (host.up) host.kill("stays");
+    if (host.up) host.kill("process");
     const server = await Server.open(change(host.boot()), {
       ...{ name, bootstrap: { kind: "alone" }, listenPeerUrl: `ws://${name}:7401`, ...options },
       listenClientUrl: `ws://${name}:7400`,
@@ -155,7 +155,7 @@ function stuckChance(world: ProcessWorld, isStuck: () => boolean): ProcessWorld 
 }
 
 const pair = (names: readonly string[]): ServerOptions["bootstrap"] => ({
-  ...{ kind: "static", token: "pair" },
+  ...{ kind: "static", clusterToken: "pair" },
   members: names.map((name) => ({ name, peerUrl: `ws://${name}:7401`, clientUrl: `ws://${name}:7400` })),
 });
 
@@ -168,7 +168,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
   UNHEALTHY: {
     advice: "Start the members that are down",
     provoke: (at) => {
-      at.cluster.kill(at.followers[0]!, "stays");
+      at.cluster.kill(at.followers[0]!, "process");
       return at.call(learner("n4"));
     },
     follow: async (at) => {
@@ -219,7 +219,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       const { id } = await all.lease.grant(600);
       const [one, ...others] = at.cluster.names;
       later = await at.client(one!);
-      for (const name of others) at.cluster.kill(name, "stays");
+      for (const name of others) at.cluster.kill(name, "process");
       await at.pass(5_000);
       return later.lease.keepAliveOnce(id, { timeoutMs: 2_000 });
     },
@@ -238,7 +238,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       const call = at.cluster.server(old)!.handle(put(), { timeoutMs: 60_000 });
       call.catch(() => {});
       await at.reached(() => at.cluster.leader !== undefined && at.cluster.leader !== old);
-      at.cluster.healCuts();
+      at.cluster.heal();
       return call;
     },
     follow: async (at, error) => putAgain(await at.client(), error),
@@ -264,7 +264,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       return client.put("a", "1", { timeoutMs: 1_000 });
     },
     follow: async (at, error) => {
-      at.cluster.healCuts();
+      at.cluster.heal();
       await putAgain(await at.client(), error);
     },
   },
@@ -276,7 +276,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       const call = client.put("a", "1");
       call.catch(() => {});
       await at.pass(1);
-      at.cluster.kill(at.leader, "stays");
+      at.cluster.kill(at.leader, "process");
       return call;
     },
     follow: async (at, error) => putAgain(await at.client(), error),
@@ -369,14 +369,14 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     provoke: async (at) => {
       const { names } = at.cluster;
       await at.pass(1_000);
-      at.cluster.kill("n3", "stays");
+      at.cluster.kill("n3", "process");
       await at.world.host("n3").disk.remove("state-1");
       return at.open("n3", { bootstrap: pair(names) });
     },
     follow: async (at, error) => {
       expect(error.message).toMatch(/run `quorate member replace n3.*`. If that succeeds, delete its data directory/);
       // As the command does, which test/regression/restart.test.ts runs for a damaged log.
-      at.world.host("n3").kill("stays");
+      at.world.host("n3").kill("process");
       await at.cluster.replace("n3");
       await at.reached(() => at.cluster.converged);
     },
@@ -386,7 +386,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     provoke: async (at) => {
       await (await at.open("alone")).handle(put(), { timeoutMs: 5_000 });
       const host = at.world.host("alone");
-      host.kill("stays");
+      host.kill("process");
       const file = await host.disk.openFile("tail", { create: false });
       const bytes = (await file.read()).slice();
       // Both slots as a later version writes them.

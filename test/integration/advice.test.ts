@@ -178,8 +178,8 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
   },
   BAD_CONFIG: {
     advice: "Correct the request",
-    provoke: () => Node.open({ heartbeatMs: 900 }),
-    follow: async () => (await Node.open({ heartbeatMs: 200, electionTimeoutMs: 2_000 })).close(),
+    provoke: () => Node.open({ heartbeatIntervalMs: 900 }),
+    follow: async () => (await Node.open({ heartbeatIntervalMs: 200, electionTimeoutMs: 2_000 })).close(),
   },
   CANCELLED: {
     advice: "read the data first",
@@ -419,7 +419,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
     advice: "add it again with `quorate member add`",
     provoke: async ({ client, second }) => {
       await until(["UNHEALTHY"], () => client.members.remove(second.id!));
-      throw await second.node!.onStopped;
+      throw await second.node!.closed;
     },
     follow: async ({ client, second }) => {
       second.id = (await client.members.add([second.url], { isLearner: true })).member!.id;
@@ -528,7 +528,7 @@ beforeAll(async () => {
   const node = await Node.open({ dir: join(root, "node"), ...at });
   const client = node.client();
   const second = new Second(join(root, "second"), `ws://127.0.0.1:${await freeBlock(1)}`, node.clientUrl!);
-  const full = await Node.open({ quotaBytes: 200_000 });
+  const full = await Node.open({ quotaBackendBytes: 200_000 });
   place = { root, node, client, session: await Session.open(client), second, full };
 });
 

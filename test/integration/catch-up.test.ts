@@ -33,7 +33,7 @@ test("a member that comes back behind the log catches up under load, and holds w
   const nodes = await Promise.all(peers.map(({ name }) => open(name)));
   const [one, two, three] = nodes as [Node, Node, Node];
   onTestFinished(async () => {
-    for (const node of [one, two]) await node.close({ handOver: false });
+    for (const node of [one, two]) await node.close({ transferLeadership: false });
   });
   const client = await openClient({ endpoints: [one.clientUrl!, two.clientUrl!] });
   await client.put("before", "1", { timeoutMs: 20_000 });
@@ -60,7 +60,7 @@ test("a member that comes back behind the log catches up under load, and holds w
   // a few entries more than it said. Many writes share an entry.
   for (const { clientUrl } of [one, two]) await reaches(clientUrl!, "quorate_log_first_index", raftIndex + 50);
   const again = await open("n3");
-  onTestFinished(() => again.close({ handOver: false }));
+  onTestFinished(() => again.close({ transferLeadership: false }));
   const before = acknowledged;
   await reaches(again.clientUrl!, "quorate_snapshots_installed_total", 1);
   await until(() => acknowledged > before + 500);

@@ -16,7 +16,7 @@ import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 
 function open(options: NodeOptions): Promise<Node> {
-  return openNode({ electionTimeoutMs: 500, heartbeatMs: 50, tickMs: 10, ...options });
+  return openNode({ electionTimeoutMs: 500, heartbeatIntervalMs: 50, tickMs: 10, ...options });
 }
 
 describe("Node.open", () => {
@@ -67,7 +67,7 @@ describe("Node.open", () => {
   test.each<readonly [string, NodeOptions]>([
     ["a retention that is none", { autoCompactionRetention: "soon" }],
     ["revisions to keep, without how many", { autoCompactionMode: "revision" }],
-    ["half a byte of quota", { quotaBytes: 0.5 }],
+    ["half a byte of quota", { quotaBackendBytes: 0.5 }],
     ["half a watcher", { maxWatchers: 0.5 }],
     ["no watchers", { maxWatchers: 0 }],
     ["a bound that is none", { maxPendingBytes: Number.NaN }],

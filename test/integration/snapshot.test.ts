@@ -106,12 +106,19 @@ test("three members restored from one file are one cluster, and agree", async ()
   const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
   const token = "after the fire";
   for (const { name } of peers) {
-    const { revision } = await restoreSnapshot({ file, dir: join(root, name), name, peers, token, bumpRevision: 500 });
+    const { revision } = await restoreSnapshot({
+      file,
+      dir: join(root, name),
+      name,
+      peers,
+      clusterToken: token,
+      bumpRevision: 500,
+    });
     expect(revision).toBe(saved.revision + 500);
   }
   // Restored members wait for nobody: two of them are a majority.
   const listenClientUrl = "ws://127.0.0.1:0";
-  const start = (name: string) => open({ name, peers, token, dir: join(root, name), listenClientUrl });
+  const start = (name: string) => open({ name, peers, clusterToken: token, dir: join(root, name), listenClientUrl });
   const two = [await start("n1"), await start("n2")];
   expect((await two[0]!.client.put("while two", "1", { timeoutMs: 20_000 })).revision).toBe(saved.revision + 501);
   const nodes = [...two, await start("n3")].map(({ node }) => node);
@@ -132,7 +139,7 @@ test("three members restored from one file are one cluster, and agree", async ()
   expect(new Set(kv.map(({ hash }) => hash)).size).toBe(1);
 
   // With the old token the member's directory is another cluster's.
-  expect(await outcome(Node.open({ name: "n1", peers, dir: join(root, "n1"), token: "another" }))).toMatch(
+  expect(await outcome(Node.open({ name: "n1", peers, dir: join(root, "n1"), clusterToken: "another" }))).toMatch(
     /DATA_DIR_MISMATCH|DATA_DIR_IN_USE/,
   );
 });
@@ -151,7 +158,7 @@ test("what cannot be restored changes nothing", async () => {
   }
   expect(await outcome(restoreSnapshot({ file, dir, bumpRevision: 0, markCompacted: true }))).toBe("BAD_CONFIG");
   expect(await outcome(restoreSnapshot({ file, dir, bumpRevision: 5, markCompacted: false }))).toBe("BAD_CONFIG");
-  expect(await outcome(restoreSnapshot({ file, dir, name: "n2", peers: [one], token: "t" }))).toBe("BAD_CONFIG");
+  expect(await outcome(restoreSnapshot({ file, dir, name: "n2", peers: [one], clusterToken: "t" }))).toBe("BAD_CONFIG");
   expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers: [one] }))).toBe("BAD_CONFIG");
   expect(await readdir(root)).toEqual(["a.snap"]);
 
@@ -171,15 +178,15 @@ test("the ids of the old cluster are refused: members of both could meet", async
   const peers: { name: string; peerUrl: string }[] = [];
   for (const name of ["n1", "n2"]) peers.push({ name, peerUrl: `ws://127.0.0.1:${await freeBlock(1)}` });
   const [{ client }] = await Promise.all([
-    open({ name: "n1", peers, token: "first" }),
-    open({ name: "n2", peers, token: "first" }),
+    open({ name: "n1", peers, clusterToken: "first" }),
+    open({ name: "n2", peers, clusterToken: "first" }),
   ]);
   await client.put("a", "1");
   const file = join(root, "a.snap");
   await saveSnapshot(client, file);
   const dir = join(root, "n1");
-  expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers, token: "first" }))).toBe("BAD_CONFIG");
-  expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers, token: "second" }))).toBe("done");
+  expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers, clusterToken: "first" }))).toBe("BAD_CONFIG");
+  expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers, clusterToken: "second" }))).toBe("done");
 });
 
 test(`a file that is short, damaged or foreign is refused by name, and nothing is made of it (seed ${seed})`, async () => {
@@ -239,7 +246,7 @@ test("a save that is interrupted leaves what was there before", async () => {
   expect(await readdir(root)).toEqual(["a.snap"]);
 
   const third = await openClient({ endpoints: [node.clientUrl!] });
-  const stopped = saveSnapshot(third, file, { onProgress: () => void node.close({ handOver: false }) });
+  const stopped = saveSnapshot(third, file, { onProgress: () => void node.close({ transferLeadership: false }) });
   expect(await outcome(stopped)).toMatch(/^(CONNECTION_LOST|STOPPED)$/);
   expect(await readFile(file)).toEqual(before);
   expect(await readdir(root)).toEqual(["a.snap"]);

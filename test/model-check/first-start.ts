@@ -169,7 +169,7 @@ const machineAt = (urls: readonly string[]): number => NAMES.findIndex((_, i) =>
 /** The first state of a founder. `life` makes its random numbers. */
 function founding(founders: number, machine: number, life: number): InitialState {
   const members = NAMES.slice(0, founders).map((name, i) => ({ name, peerUrl: urlOf(i) }));
-  const bootstrap = { kind: "static", token: "small", members } as const;
+  const bootstrap = { kind: "static", clusterToken: "small", members } as const;
   const world = {
     hmac: (key: Uint8Array, data: Uint8Array) => new Uint8Array(createHmac("sha256", key).update(data).digest()),
     random: { next: () => 0, bytes: (length: number) => new Uint8Array(length).fill(life + 1) },

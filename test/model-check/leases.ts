@@ -250,7 +250,7 @@ class Member implements Live<Input & Moment, Output> {
       random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
       electionTimeoutMs: 1_000,
       // A timer that is a step late is not late.
-      heartbeatMs: STEP_MS / 3,
+      heartbeatIntervalMs: STEP_MS / 3,
       leaseCheckpointIntervalMs: STEP_MS,
       replica: {
         get soft() {

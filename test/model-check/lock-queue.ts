@@ -17,7 +17,7 @@ import type { KeyValue } from "../../src/protocol/key-value.ts";
 import { ruleOf } from "../../src/protocol/request-table.ts";
 import type { Compare, RangeRequest, Request } from "../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../src/protocol/responses.ts";
-import type { WatchCreate, WatchResponse } from "../../src/protocol/watch.ts";
+import type { WatchCreate, WireWatchResponse } from "../../src/protocol/watch.ts";
 import { Queues } from "../../src/server/services/locks.ts";
 import type { Command } from "../../src/state-machine/command.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
@@ -139,7 +139,7 @@ const headerOf = (at: number): Response["header"] => ({
 type ToProgram =
   | { readonly kind: "lock" | "tryLock" | "giveUp" | "unlock" | "pass" | "oversleep" }
   | { readonly kind: "answer"; readonly at: number; readonly answer: Answer }
-  | { readonly kind: "tell"; readonly at: number; readonly response: Partial<WatchResponse> }
+  | { readonly kind: "tell"; readonly at: number; readonly response: Partial<WireWatchResponse> }
   | { readonly kind: "applied"; readonly asked: Asked; readonly answer: Answer };
 
 /** What the search needs to know of a program. */
@@ -177,7 +177,7 @@ interface Call {
 interface Watching {
   readonly key: Uint8Array;
   readonly from: number;
-  readonly tell: (response: WatchResponse) => void;
+  readonly tell: (response: WireWatchResponse) => void;
 }
 
 /** The code that the program runs. */
@@ -373,7 +373,7 @@ class LiveProgram implements Live<ToProgram, View> {
     return {
       take: async (how, signal) => {
         await mutex[how]({ signal });
-        return mutex.token;
+        return mutex.fencingToken;
       },
       unlock: () => mutex.unlock(),
       get isAlive() {
@@ -434,7 +434,7 @@ class LiveProgram implements Live<ToProgram, View> {
   }
 }
 
-const watchResponse = (about: Partial<WatchResponse>): WatchResponse => ({
+const watchResponse = (about: Partial<WireWatchResponse>): WireWatchResponse => ({
   ...{ watchId: 1, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
   ...{ header: headerOf(1), events: [] },
   ...about,
@@ -781,7 +781,7 @@ const partsOf = (event: number): [kind: number, program: number, argument: numbe
   event >> 6,
 ];
 
-function deletionOf(key: string, at: number): Partial<WatchResponse> {
+function deletionOf(key: string, at: number): Partial<WireWatchResponse> {
   const kv = { key: encodeUtf8(key), createRevision: revision(0), modRevision: revision(at), version: 0 };
   return {
     header: headerOf(at),

@@ -1213,7 +1213,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: ";",
   }),
   property("present", "app-present-deleted", "a registered key that is deleted stays deleted", {
-    in: "Presence.#register",
+    in: "EphemeralKey.#register",
     find: "lost: () => void session[Symbol.asyncDispose]()",
     replace: "lost: () => {}",
   }),

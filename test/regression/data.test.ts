@@ -33,7 +33,7 @@ test("members that were restored from different backups do not work together", a
   const restored = { peers, token: "second" };
   const nodes: Node[] = [];
   onTestFinished(async () => {
-    for (const node of nodes) await node.close({ handOver: false });
+    for (const node of nodes) await node.close({ transferLeadership: false });
   });
   for (const name of NAMES) {
     const dir = join(root, name);
@@ -67,11 +67,11 @@ test("a backup of a member that is cut off comes with a warning", async () => {
   const [n1, n2] = await Promise.all(
     peers.map(({ name }) => Node.open({ dir: join(root, name), name, peers, listenClientUrl })),
   );
-  onTestFinished(() => n1!.close({ handOver: false }));
+  onTestFinished(() => n1!.close({ transferLeadership: false }));
   const save = ["snapshot", "save", join(root, "a.snap"), "--endpoints", n1!.clientUrl!];
   await n1!.client().put("a", "1", { timeoutMs: 60_000 });
   expect(await quorate(save)).toMatchObject({ code: 0, stderr: expect.not.stringContaining("warning") });
-  await n2!.close({ handOver: false });
+  await n2!.close({ transferLeadership: false });
   await vi.waitFor(() => expect(n1!.leader).toBeUndefined(), { timeout: 60_000 });
   expect(await quorate(save)).toMatchObject({ code: 0, stderr: expect.stringContaining("this member has no leader") });
 });

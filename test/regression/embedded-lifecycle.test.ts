@@ -5,15 +5,15 @@ import { createServer } from "node:net";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../src/base/deferred.ts";
 import {
+  acquireLock,
   type Client,
-  type Held,
   initializeOnce,
-  lead,
+  type LockHandle,
   Node,
   type NodeOptions,
-  present,
+  putEphemeral,
   Session,
-  takeLock,
+  withLeadership,
   withLock,
 } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
@@ -24,7 +24,7 @@ import { Stage } from "../support/lock-member.ts";
 import { openNode } from "../support/node.ts";
 
 const keysOf = async (client: Client) => (await client.get("", { prefix: true })).kvs.map((kv) => kv.keyText());
-const aborted = ({ signal }: Pick<Held, "signal">) => once(signal, "abort");
+const aborted = ({ signal }: Pick<LockHandle, "signal">) => once(signal, "abort");
 const ttl = 600;
 
 describe("node.close()", () => {
@@ -35,14 +35,16 @@ describe("node.close()", () => {
       const node = await openNode({ dir });
       const client = node.client();
       const leads = deferred<void>();
-      const job = (held: Held) => {
+      const job = (held: LockHandle) => {
         leads.resolve();
         return aborted(held);
       };
-      const calls = [lead(client, "cron", job, { ttl }), lead(client, "cron", job, { ttl })].map(outcome);
+      const calls = [withLeadership(client, "cron", job, { ttl }), withLeadership(client, "cron", job, { ttl })].map(
+        outcome,
+      );
       await leads.promise;
-      const lock = await takeLock(client.namespace("app/"), "lock", { ttl });
-      await present(client, "services/7", "here", { ttl });
+      const lock = await acquireLock(client.namespace("app/"), "lock", { ttl });
+      await putEphemeral(client, "services/7", "here", { ttl });
       const session = await Session.open(client, { ttl });
       await client.put("on a session", "", { lease: session.lease });
       if (first !== "the node") await client.close();
@@ -75,7 +77,7 @@ describe("node.close()", () => {
     const dir = temporaryDir();
     const node = await openNode({ dir });
     const runs = deferred<void>();
-    const job = async (held: Held) => {
+    const job = async (held: LockHandle) => {
       runs.resolve();
       await aborted(held);
     };
@@ -88,10 +90,10 @@ describe("node.close()", () => {
 
   test("lets no new client take a lock while it waits for a function", async () => {
     const node = await openNode();
-    const job = (held: Held) => {
+    const job = (held: LockHandle) => {
       const stopped = aborted(held);
       void node.close();
-      return stopped.then(() => outcome(takeLock(node.client(), "other", { ttl })));
+      return stopped.then(() => outcome(acquireLock(node.client(), "other", { ttl })));
     };
     expect(await withLock(node.client(), "m", job, { ttl })).toBe("CANCELLED");
   });
@@ -153,7 +155,7 @@ describe("a member that stops by itself", () => {
     const lone = await openNode({ name: "lone", listenPeerUrl, ...options });
     const other = await openNode({ name: "other", listenPeerUrl });
     await other.client().members.add([lone.peerUrl!], { isLearner: true });
-    const error = await lone.onStopped;
+    const error = await lone.closed;
     await other.close();
     return { warnings: warned.mock.calls, error };
   }
@@ -176,7 +178,7 @@ test("restarts keep a key with a ttl alive, and the reference of `ttl` says so",
   await stage.settle(client.put("code", "4711", { ttl: 6 }));
   for (let i = 0; i < 5; i++) {
     await stage.world.runFor(4_000);
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     for (const name of stage.cluster.names) stage.cluster.start(name);
     await stage.ready();
   }

@@ -31,7 +31,7 @@ const WORLDS: readonly (readonly [what: string, alerts: readonly string[], scena
     {
       minutes: 20,
       world: { syncMs: [1_200, 1_500] },
-      server: { quotaBytes: 1_000_000 },
+      server: { quotaBackendBytes: 1_000_000 },
       load(cluster, second) {
         asEtcd(cluster);
         cluster.put(`large${second}`, 20_000);

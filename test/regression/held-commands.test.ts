@@ -110,7 +110,7 @@ describe("quorate lock", () => {
     );
     const work = await workOf(holder);
     const began = performance.now();
-    await node.close({ handOver: false });
+    await node.close({ transferLeadership: false });
     await gone(work);
     const ended = await holder.ended;
     expect(holder.stdout).toContain("asked");

@@ -54,7 +54,7 @@ test.each<readonly [string, (client: Client) => Promise<unknown>]>([
   ["serializable get", (client) => client.get("a", { serializable: true })],
   ["serializable range", (client) => client.get("a", { prefix: true, serializable: true })],
   ["linearizable get", (client) => client.get("a")],
-  ["level", (client) => client.level("", { serializable: true })],
+  ["children", (client) => client.children("", { serializable: true })],
   ["status", (client) => client.status("")],
   ["member list", (client) => client.members.list({ linearizable: false })],
   ["lease list", (client) => client.lease.list()],
@@ -101,7 +101,7 @@ describe("return() ends an iterator that waits", () => {
   ])("%s", async (_, open) => {
     const stage = await Stage.open(1);
     const { client } = await stage.client();
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     const iterator = open(client);
     const next = iterator.next();
     await stage.world.runFor(100);

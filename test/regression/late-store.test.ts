@@ -3,7 +3,7 @@
  * program have 20 s, and the store is back after 12 s.
  */
 import { expect, it, onTestFinished } from "vitest";
-import { type Client, ConfigWatcher, initializeOnce, present, Session, withLock } from "../../src/index.ts";
+import { type Client, ConfigWatcher, initializeOnce, putEphemeral, Session, withLock } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { outcome } from "../support/failure.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
@@ -22,7 +22,7 @@ it("its calls wait for the store, as long as their own time allows", async () =>
   const connected = await open("connected");
   await story.settle(connected.put("a", "1"));
   const early = await open("early");
-  cluster.kill("n1", "stays");
+  cluster.kill("n1", "process");
   await world.runFor(1_000);
 
   const calls = [connected, early].flatMap((client, i) => [
@@ -38,7 +38,7 @@ it("its calls wait for the store, as long as their own time allows", async () =>
     ConfigWatcher.open(client, "a", (value) => value, call),
     Session.open(client, call).then((session) => session.close()),
     withLock(client, `lock${i}`, () => {}, call),
-    present(client, `here${i}`, "1", call).then((presence) => presence[Symbol.asyncDispose]()),
+    putEphemeral(client, `here${i}`, "1", call).then((presence) => presence[Symbol.asyncDispose]()),
     initializeOnce(client, `once${i}`, () => {}, call),
   ]);
   const ends = Promise.all(calls.map(outcome));
@@ -47,7 +47,7 @@ it("its calls wait for the store, as long as their own time allows", async () =>
   expect(new Set(await story.settle(ends))).toEqual(new Set(["done"]));
 
   // A call that has no time of its own has 5 s, and says what it has waited for.
-  cluster.kill("n1", "stays");
+  cluster.kill("n1", "process");
   const begun = story.now;
   const error = await story.settle(early.get("a").catch((reason: unknown) => reason));
   expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });

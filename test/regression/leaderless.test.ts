@@ -21,7 +21,7 @@ it("a member that has started and knows no leader yet takes them, and serves the
   };
   const before = await Promise.all(peers.map(({ name }) => open(name, 500)));
   const { id } = await before[0]!.client().lease.grant(600);
-  for (const node of before) await node.close({ handOver: false });
+  for (const node of before) await node.close({ transferLeadership: false });
 
   // The streams end after three of these, and a busy machine may take a while to open the other member.
   const timeoutMs = 2_000;

@@ -2,22 +2,22 @@
 import { getEventListeners } from "node:events";
 import { describe, expect, test, vi } from "vitest";
 import {
+  acquireLock,
   type Client,
   Election,
-  type Held,
   initializeOnce,
-  lead,
+  type LockHandle,
   Mutex,
-  present,
+  putEphemeral,
   Session,
-  takeLock,
+  withLeadership,
   withLock,
 } from "../../src/index.ts";
 import { sleep } from "../../src/platform/clock.ts";
 import { failure, thrown } from "../support/failure.ts";
 import { member, Stage } from "../support/lock-member.ts";
 
-const untilAborted = ({ signal }: Pick<Held, "signal">) =>
+const untilAborted = ({ signal }: Pick<LockHandle, "signal">) =>
   new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve()));
 
 async function open(seed: number): Promise<{ stage: Stage; client: Client; operator: Client }> {
@@ -41,11 +41,11 @@ describe("when somebody deletes the key", () => {
     const { stage, client, operator } = await open(1);
     const signals: AbortSignal[] = [];
     const stop = new AbortController();
-    const job = (held: Held) => {
+    const job = (held: LockHandle) => {
       signals.push(held.signal);
       return untilAborted(held);
     };
-    const leading = lead(client, "e", job, { signal: stop.signal });
+    const leading = withLeadership(client, "e", job, { signal: stop.signal });
     await stage.world.runFor(1_000);
     await stage.settle(operator.delete("e/", { prefix: true }));
     await stage.world.runFor(100);
@@ -74,7 +74,7 @@ describe("when somebody deletes the key", () => {
 
   test("a holder whose watch has missed it in a compaction still notices", async () => {
     const { stage, client, operator } = await open(3);
-    const lock = await stage.settle(takeLock(client, "m", { ttl: 30 }));
+    const lock = await stage.settle(acquireLock(client, "m", { ttl: 30 }));
     const heal = partition(stage, "client0");
     await stage.settle(operator.delete("m/", { prefix: true }));
     await stage.settle(
@@ -90,7 +90,7 @@ describe("when somebody deletes the key", () => {
 
   test("a holder whose keep-alives succeed, but that hears nothing of its key, gives up within the TTL", async () => {
     const { stage, client } = await open(4);
-    const lock = await stage.settle(takeLock(client, "m", { ttl: 5 }));
+    const lock = await stage.settle(acquireLock(client, "m", { ttl: 5 }));
     await stage.world.runFor(20_000);
     expect(lock.signal.aborted).toBe(false);
     // Keep-alives do not go through `request`.
@@ -101,11 +101,11 @@ describe("when somebody deletes the key", () => {
 
   test("a registered key comes back, and a key that another process has taken aborts the signal", async () => {
     const { stage, client, operator } = await open(5);
-    const here = await stage.settle(present(client, "services/7", "a:1"));
+    const here = await stage.settle(putEphemeral(client, "services/7", "a:1"));
     await stage.settle(operator.delete("services/7"));
     await stage.world.runFor(200);
     expect([await stage.settle(operator.getText("services/7")), here.signal.aborted]).toEqual(["a:1", false]);
-    await stage.settle(present(operator, "services/7", "b:1"));
+    await stage.settle(putEphemeral(operator, "services/7", "b:1"));
     await stage.world.runFor(200);
     expect([await stage.settle(operator.getText("services/7")), here.signal.aborted]).toEqual(["b:1", true]);
   });
@@ -125,7 +125,7 @@ test("a short lock costs no watch and no read of its key, and leaves no listener
 test("assertHeld() throws after a pause, before any timer has run", async () => {
   const stage = await Stage.open(7);
   const { client, host } = await stage.client();
-  const { assertHeld, signal } = await stage.settle(takeLock(client, "m", { ttl: 3 }));
+  const { assertHeld, signal } = await stage.settle(acquireLock(client, "m", { ttl: 3 }));
   assertHeld();
   host.pause();
   await stage.world.runFor(3_000);
@@ -140,7 +140,7 @@ describe("initializeOnce records a finished job", () => {
     const { stage, client } = await open(8);
     const abort = new AbortController();
     const job = () => sleep(client.host.clock, 1_000).then(() => abort.abort());
-    const options = { forgetAfter: 60, ...(limit === "signal" ? { signal: abort.signal } : { timeoutMs: 500 }) };
+    const options = { expireAfter: 60, ...(limit === "signal" ? { signal: abort.signal } : { timeoutMs: 500 }) };
     expect(await stage.settle(initializeOnce(client, "setup", job, options))).toBe(true);
     expect(await stage.settle(initializeOnce(client, "setup", () => expect.fail("it runs again")))).toBe(false);
   });
@@ -149,9 +149,9 @@ describe("initializeOnce records a finished job", () => {
     const { stage, client } = await open(9);
     const { cluster } = stage;
     const job = () => {
-      for (const name of cluster.names) cluster.kill(name, "stays");
+      for (const name of cluster.names) cluster.kill(name, "process");
     };
-    const call = initializeOnce(client, "setup", job, { ttl: 5, timeoutMs: 1_000, forgetAfter: 60 });
+    const call = initializeOnce(client, "setup", job, { ttl: 5, timeoutMs: 1_000, expireAfter: 60 });
     expect(await stage.failure(call)).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
     for (const name of cluster.names) cluster.start(name);
     expect(await stage.settle(initializeOnce(client, "setup", () => expect.fail("it runs again")))).toBe(false);
@@ -160,7 +160,7 @@ describe("initializeOnce records a finished job", () => {
 
 test("initializeOnce does not start a job that it could not record", async () => {
   const { client } = await member();
-  const call = initializeOnce(client, "setup", () => expect.fail("it runs"), { forgetAfter: 365 * 86_400_000 });
+  const call = initializeOnce(client, "setup", () => expect.fail("it runs"), { expireAfter: 365 * 86_400_000 });
   expect(await failure(call)).toMatchObject({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
 });
 
@@ -173,18 +173,18 @@ test("initializeOnce does not start the job if it lost the lock while it read th
     if (++reads === 2) await sleep(client.host.clock, 5_000).finally(partition(stage, "client0"));
     return response;
   });
-  const job = ({ assertHeld }: Held) => assertHeld();
+  const job = ({ assertHeld }: LockHandle) => assertHeld();
   expect(await stage.settle(initializeOnce(client, "setup", job, { ttl: 3 }))).toBe(true);
 });
 
 describe('after its function has run, no error says "rejected"', () => {
   test("lead", async () => {
     const { stage, client } = await open(10);
-    const job = (held: Held) => {
+    const job = (held: LockHandle) => {
       partition(stage, "client0");
       return untilAborted(held);
     };
-    const leading = lead(client, "e", job, { ttl: 3, timeoutMs: 1_000 });
+    const leading = withLeadership(client, "e", job, { ttl: 3, timeoutMs: 1_000 });
     expect(await stage.failure(leading)).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
   });
 
@@ -197,11 +197,11 @@ describe('after its function has run, no error says "rejected"', () => {
 test("a leader that disposes of its leadership itself does not run again", async () => {
   const { client } = await member();
   let runs = 0;
-  const job = async (held: Held) => {
+  const job = async (held: LockHandle) => {
     await using _ = held;
     if (++runs > 1) throw new Error("it runs again");
   };
-  await lead(client, "e", job);
+  await withLeadership(client, "e", job);
 });
 
 test.each([0, 1, 2, 3, 4, 5, 6, 8, 10])("resign() %i ms after campaign() leaves no leader", async (ms) => {
@@ -211,13 +211,16 @@ test.each([0, 1, 2, 3, 4, 5, 6, 8, 10])("resign() %i ms after campaign() leaves 
   if (ms > 0) await stage.world.runFor(ms);
   expect(await stage.settle(election.resign())).toBe(true);
   await stage.settle(campaign);
-  expect([election.token, (await stage.settle(client.get("e/", { prefix: true }))).count]).toEqual([undefined, 0]);
+  expect([election.fencingToken, (await stage.settle(client.get("e/", { prefix: true }))).count]).toEqual([
+    undefined,
+    0,
+  ]);
 });
 
 describe("a lock that would wait for a lock with a longer name", () => {
   const naming = { code: "INVALID_REQUEST", message: expect.stringMatching(/"orders" would wait for "orders\/17"/) };
 
-  test.each([withLock, lead, initializeOnce])("fails at once, and names both: %o", async (call) => {
+  test.each([withLock, withLeadership, initializeOnce])("fails at once, and names both: %o", async (call) => {
     const { stage, client } = await open(13);
     const nested = withLock(client, "orders/17", async () => {
       await call(client, "orders", () => {}, { timeoutMs: 5_000 });

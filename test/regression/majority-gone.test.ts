@@ -72,7 +72,7 @@ test("without a majority, calls and commands say which members must run", async 
 });
 
 test("a full store and a missing member: the command says what to do", async () => {
-  await using full = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", quotaBytes: 20_000 });
+  await using full = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", quotaBackendBytes: 20_000 });
   const [n1, n2, n3] = await three();
   await using one = n1!;
   await using _two = n2!;

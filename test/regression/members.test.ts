@@ -52,7 +52,7 @@ class Town {
 
   async stop(...names: readonly string[]): Promise<void> {
     const going = names.length > 0 ? names : [...this.#open.keys()];
-    await Promise.all(going.map((name) => this.#open.get(name)?.close({ handOver: false })));
+    await Promise.all(going.map((name) => this.#open.get(name)?.close({ transferLeadership: false })));
     for (const name of going) this.#open.delete(name);
   }
 
@@ -144,9 +144,10 @@ test("a member that was not restored with its cluster does not serve an empty st
   await saveSnapshot(old.client(), file);
   await old.close();
   const token = "restored";
-  for (const name of ["n1", "n2"]) await restoreSnapshot({ file, name, peers: town.all, token, dir: town.dir(name) });
-  const two = await Promise.all(["n1", "n2"].map((name) => town.start(name, town.all, { token })));
-  expect(await refusal(town.start("n3", town.all, { token }))).toMatch(/^MEMBER_DATA_LOST /);
+  for (const name of ["n1", "n2"])
+    await restoreSnapshot({ file, name, peers: town.all, clusterToken: token, dir: town.dir(name) });
+  const two = await Promise.all(["n1", "n2"].map((name) => town.start(name, town.all, { clusterToken: token })));
+  expect(await refusal(town.start("n3", town.all, { clusterToken: token }))).toMatch(/^MEMBER_DATA_LOST /);
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
 }, 60_000);
 

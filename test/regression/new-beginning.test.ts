@@ -3,7 +3,15 @@
  * `up`. Programs that stay connected still know revisions of the old store.
  */
 import { expect, it, onTestFinished } from "vitest";
-import { type Client, ConfigWatcher, Election, Mutex, observeElection, present, Session } from "../../src/index.ts";
+import {
+  type Client,
+  ConfigWatcher,
+  Election,
+  Mutex,
+  observeElection,
+  putEphemeral,
+  Session,
+} from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { failure } from "../support/failure.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
@@ -18,7 +26,7 @@ class Beginning extends Story {
 
   /** Throws all data away, and starts these members. */
   async again(names: readonly string[] = this.cluster.names): Promise<void> {
-    for (const name of this.cluster.names) this.cluster.kill(name, "stays");
+    for (const name of this.cluster.names) this.cluster.kill(name, "process");
     for (const name of this.cluster.names) this.world.host(name).replaceDisk();
     for (const name of names) this.cluster.start(name);
     expect(await this.world.until(() => this.cluster.leader !== undefined, 60_000)).toBe(true);
@@ -36,7 +44,7 @@ it("everybody who follows the old store hears of it, and nobody goes on with cha
   const leader = new Election(session, "boss");
   await story.settle(leader.campaign("old"));
   const waiting = await story.settle(Session.open(old));
-  const presence = await story.settle(present(old, "here", "1"));
+  const presence = await story.settle(putEphemeral(old, "here", "1"));
   const config = await story.settle(ConfigWatcher.open(old, "config/limit", (value) => value));
   const updates = config.updates();
   const leaders = observeElection(old, "boss");
@@ -79,6 +87,6 @@ it("a client hears of it also if one of its addresses never answers again", asyn
   await story.settle(watch.opened());
   const end = failure(watch.next());
   await story.again();
-  story.cluster.kill("n3", "stays");
+  story.cluster.kill("n3", "process");
   expect(await story.world.settle(end, 30_000)).toMatchObject({ code: "CLUSTER_MISMATCH" });
 });

@@ -8,7 +8,7 @@ import { services } from "../support/queue-services.ts";
 
 type Options = NonNullable<Parameters<typeof Node.open>[0]>;
 
-const SOON = { tickMs: 10, heartbeatMs: 50, electionTimeoutMs: 500 };
+const SOON = { tickMs: 10, heartbeatIntervalMs: 50, electionTimeoutMs: 500 };
 
 async function open(options: Options): Promise<Node> {
   return openNode({ ...SOON, ...options });

@@ -29,7 +29,7 @@ it("`quorate doctor` and the page name the file and the command with which the m
   );
   const client = await openClient({ endpoints });
   // The page does the same in the browser.
-  expect(findings((await client.vitals()).members)).toMatchObject([{ id: "MemberDown", command }]);
+  expect(findings((await client.stats()).members)).toMatchObject([{ id: "MemberDown", command }]);
 });
 
 it("a command is advised as people can type it", async () => {

@@ -71,7 +71,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     );
     const client = nodes[0]!.client();
     await client.put("price", "old", { timeoutMs: 60_000 });
-    const { members } = await client.vitals();
+    const { members } = await client.stats();
     const leader = members.find(({ now }) => now?.isLeader === 1)!.member.id;
     const [first, next] = nodes[0]!.id === leader ? nodes : nodes.toReversed();
     const at = `${nodes[0]!.clientUrl!.replace("ws:", "http:")}/ui/#`;

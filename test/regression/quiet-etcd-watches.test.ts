@@ -7,7 +7,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { THE_MEMBER } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
-import type { WatchCreate, WatchResponse } from "../../src/protocol/watch.ts";
+import type { WatchCreate, WireWatchResponse } from "../../src/protocol/watch.ts";
 import { watchHandler } from "../../src/server/etcd/watch.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
 import { unlimitedAccount } from "../../src/transport/memory-budget.ts";
@@ -17,7 +17,7 @@ import { Story } from "../support/story.ts";
 
 /** Resumes as etcd's Go client does. */
 class EtcdWatch {
-  readonly received: WatchResponse[] = [];
+  readonly received: WireWatchResponse[] = [];
   readonly #cluster: Cluster;
   readonly #request: WatchCreate;
   /** 0 until the watch is created. */
@@ -132,7 +132,7 @@ describe("a quiet watch of an etcd client", () => {
     expect(await cluster.isCompacted(2)).toBe(true);
     expect(quiet.received.length).toBeLessThanOrEqual(6);
 
-    cluster.cluster.kill(first, "stays");
+    cluster.cluster.kill(first, "process");
     const missed = await cluster.put("services/a");
     await cluster.writeFor(3);
     await quiet.connect(second);

@@ -19,7 +19,7 @@ describe("a job that several servers start at the same time", () => {
       const starts = servers.map(async ({ client }, i) => {
         // One clock is late. By then, the job has ended on the other server.
         if (i === 1) await stage.world.runFor(300);
-        await quorate.initializeOnce(client, `report/${time}`, () => void runs.push(time), { forgetAfter: 60 });
+        await quorate.initializeOnce(client, `report/${time}`, () => void runs.push(time), { expireAfter: 60 });
       });
       await stage.settle(Promise.all(starts));
     }
@@ -48,7 +48,7 @@ describe("what is opened", () => {
     const client = (await openNode()).client();
     const lease = (await client.lease.grant(60)).id;
     const opened = {
-      present: await quorate.present(client, "servers/1", "here"),
+      putEphemeral: await quorate.putEphemeral(client, "servers/1", "here"),
       keepAlive: client.lease.keepAlive(lease),
       snapshot: client.snapshot(),
       watch: client.watch("a"),
@@ -67,14 +67,23 @@ describe("what is opened", () => {
 
 describe("a client that was left out", () => {
   const job = (): void => {};
-  const { ConfigWatcher, Election, initializeOnce, lead, Mutex, observeElection, present, saveSnapshot } = quorate;
+  const {
+    ConfigWatcher,
+    Election,
+    initializeOnce,
+    withLeadership,
+    Mutex,
+    observeElection,
+    putEphemeral,
+    saveSnapshot,
+  } = quorate;
   const calls: Readonly<Record<string, (...given: never[]) => unknown>> = {
     withLock: quorate.withLock,
-    takeLock: quorate.takeLock,
+    acquireLock: quorate.acquireLock,
     stm: quorate.stm,
     "ConfigWatcher.open": ConfigWatcher.open,
     observeElection: (...given) => observeElection(...(given as unknown as [never, never])).next(),
-    ...{ initializeOnce, lead, present, saveSnapshot },
+    ...{ initializeOnce, withLeadership, putEphemeral, saveSnapshot },
   };
 
   it.each(Object.entries(calls))("%s says so", async (name, call) => {

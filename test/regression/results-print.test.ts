@@ -24,7 +24,7 @@ async function answers(of: Client): Promise<Readonly<Record<string, unknown>>> {
   const members = await of.members.list();
   const result = {
     get: await of.get("greeting"),
-    level: await of.level(""),
+    level: await of.children(""),
     put: await of.put("other", "x", { prevKv: true }),
     delete: await of.delete("other", { prevKv: true }),
     txn: await of
@@ -44,7 +44,7 @@ async function answers(of: Client): Promise<Readonly<Record<string, unknown>>> {
     "members of the node": node.members,
     alarms: await of.alarms.list(),
     status: await of.status(node.clientUrl!),
-    vitals: await of.vitals(),
+    stats: await of.stats(),
     hash: await of.hashKv(node.clientUrl!),
     leader: await leading.leader(),
     stm: await stm(of, (tx) => tx.getText("greeting")),

@@ -162,7 +162,7 @@ test("ignoreValue and ignoreLease keep what the function has written before", as
 test("timeoutMs is the limit of the whole call, also above the client's own", async () => {
   const stage = await Stage.open(7);
   const { client } = await stage.client();
-  for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
   const counting = stm(client, increment, { timeoutMs: 30_000 });
   counting.catch(() => {});
   await stage.world.runFor(8_000);

@@ -3,7 +3,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { formatTop } from "../../src/cli/output.ts";
-import type { Figures, MemberVitals } from "../../src/health/stats.ts";
+import type { MemberStats, Stats } from "../../src/health/stats.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { MAIN, start } from "../support/cli.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
@@ -53,13 +53,13 @@ describe("at a terminal", () => {
   });
 
   it("`quorate top` fits into a narrow window", () => {
-    const now = { isLeader: 0, revision: 123_456_789, memoryBytes: 1.2e9, dbSizeBytes: 1.2e9, openFiles: 1_024 };
+    const now = { isLeader: 0, revision: 123_456_789, memoryBytes: 1.2e9, dbSizeBytes: 1.2e9, openFds: 1_024 };
     const one = (name: string, more: object = {}) =>
       ({
         ...{ member: { name, peerUrls: [], clientUrls: [] }, version: "1", clockAheadMs: 0, peers: [], samples: [] },
-        now: { ...now, writeP99Us: 1e6, fsyncP99Us: 1e6, loopDelayP99Us: 1e6 } as Figures,
+        now: { ...now, writeP99Us: 1e6, fsyncP99Us: 1e6, eventLoopDelayP99Us: 1e6 } as Stats,
         ...more,
-      }) as unknown as MemberVitals;
+      }) as unknown as MemberStats;
     const down = { now: undefined, error: "quorate: the connection to this member was lost a while ago" };
     const members = [...["n1", "n2", "n3", "n4"].map((name) => one(name)), one("n5", down)];
     for (const columns of [40, 80, 100]) {

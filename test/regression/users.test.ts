@@ -12,7 +12,7 @@ import type { Page } from "playwright-core";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
-import { type Client, type Node, type NodeOptions, op, takeLock } from "../../src/index.ts";
+import { acquireLock, type Client, type Node, type NodeOptions, op } from "../../src/index.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../support/browser.ts";
 import { built } from "../support/build.ts";
 import { MAIN, quorate, start, temporaryDir } from "../support/cli.ts";
@@ -43,14 +43,14 @@ test("a user sees its own leases, and those with a key that it may read", async 
   await Promise.all(foreign);
   await root.put("secret/2", "", { lease: leaseId(10) });
 
-  const { leases, more } = await ann.lease.details({ by: "end" });
+  const { leases, more } = await ann.lease.details({ by: "expiry" });
   expect(leases.map(({ id, keys, key }) => [id, keys, key && decodeUtf8(key)])).toEqual([
     [3n, 1, "shop/3"],
     [2n, 0, undefined],
     [1n, 2, "shop/1"],
   ]);
   expect(more).toBe(false);
-  const page = await ann.lease.details({ limit: 1, after: leaseId(1) });
+  const page = await ann.lease.details({ limit: 1, startAfter: leaseId(1) });
   expect([page.leases.map(({ id }) => id), page.more]).toEqual([[2n], true]);
   expect((await ann.lease.list()).leases).toEqual([1n, 2n, 3n]);
   expect((await root.lease.list()).leases).toHaveLength(1_103);
@@ -86,7 +86,7 @@ test.each(["quorate", "etcd"] as const)(
       // As if it came from a file.
       password: () => `${secret}\n`,
     });
-    const lock = await takeLock(client, "shop/job", { ttl: 5 });
+    const lock = await acquireLock(client, "shop/job", { ttl: 5 });
     const watch = client.watch("shop/1");
     await watch.opened();
     secret = "another";
@@ -114,7 +114,7 @@ test("a refusal names the right that is missing, and etcd's clients get etcd's t
     message: `etcdserver: permission denied: the user ann needs ${lack}`,
   });
   const ownPlace = expect.stringMatching(/ needs the right to read the key "jobs\/nightly\/[0-9a-f]+"$/);
-  await expect(takeLock(ann, "jobs/nightly")).rejects.toMatchObject({ message: ownPlace });
+  await expect(acquireLock(ann, "jobs/nightly")).rejects.toMatchObject({ message: ownPlace });
   const read = needs('the right to read all keys that begin with "jobs/"');
   await expect(ann.get("jobs/", { prefix: true })).rejects.toMatchObject(read);
   await expect(ann.watch("jobs/", { prefix: true }).next()).rejects.toMatchObject(read);
@@ -155,7 +155,7 @@ test("a password may end with a line break, and `ps` does not show it", async ()
   const env = { QUORATE_USER: "ann\n", QUORATE_PASSWORD: `${PASSWORD}\n` };
   expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
   const watch = start([...at, "--user", `ann:${PASSWORD}`, "watch", "shop/1"]);
-  await expect.poll(async () => (await root.vitals()).members[0]!.now!.watchers).toBe(1);
+  await expect.poll(async () => (await root.stats()).members[0]!.now!.watchers).toBe(1);
   const shown = readFileSync(`/proc/${watch.child.pid}/cmdline`, "utf8");
   expect(shown).toContain("watch shop/1");
   expect(shown).not.toContain(PASSWORD);
@@ -200,7 +200,7 @@ test("health checks in `deploy` go on when the users are switched on", async () 
     expect(program).toBe("quorate");
     expect(await quorate(args, { env }), args.join(" ")).toMatchObject({ code: 0, stderr: "" });
   }
-  await node.close({ handOver: false });
+  await node.close({ transferLeadership: false });
   for (const [, ...args] of checks) expect((await quorate(args, { env })).code, args.join(" ")).not.toBe(0);
 });
 
@@ -230,7 +230,7 @@ test("the backup of `deploy/systemd` gets its user as the guide says, and the me
   expect(await backUp({})).toContain(NEEDS_USER);
   expect(await backUp({ QUORATE_USER: `${name}:${password}` })).toBe("");
   expect(readdirSync(dir).filter((each) => each.endsWith(".snap"))).toHaveLength(1);
-  const { members } = await root.vitals();
+  const { members } = await root.stats();
   expect(members[0]!.now!.lastBackupAt).toBeGreaterThan(0);
 });
 
@@ -287,7 +287,7 @@ describe("programs with etcd's clients, after their login has ended", () => {
     renewals.write({ ID: String(lease) });
     expect((await answers.next()).value).toMatchObject({ TTL: "60" });
 
-    const held = await takeLock(root, "shop/job");
+    const held = await acquireLock(root, "shop/job");
     const waiting = post(node, "lock/lock", { name: base64("shop/job") }, token);
     await expect.poll(async () => (await root.get("shop/job/", { prefix: true })).count).toBe(2);
     await untilOver(node);
@@ -317,8 +317,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
   test("the page shows a user its locks and changes", async () => {
     const { node, root, ann } = await member();
-    await takeLock(root, "secret/job");
-    await takeLock(ann, "shop/job");
+    await acquireLock(root, "secret/job");
+    await acquireLock(ann, "shop/job");
     const page = await browser.page();
     await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
     await page.getByLabel("Name").fill("ann");

@@ -75,7 +75,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     await scene.forget();
     const [name] = scene.cluster.names;
-    scene.cluster.kill(name!, "stays");
+    scene.cluster.kill(name!, "process");
     scene.cluster.start(name!);
     expect(await scene.cluster.ready()).toBe(true);
     expect(await scene.next(watch)).toBe("news");
@@ -85,7 +85,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
     const scene = await Scene.open(3);
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     await scene.forget();
-    scene.cluster.kill(scene.cluster.leader!, "stays");
+    scene.cluster.kill(scene.cluster.leader!, "process");
     expect(await scene.world.until(() => scene.cluster.leader !== undefined, 60_000)).toBe(true);
     scene.world.network.crash("watcher");
     expect(await scene.next(watch)).toBe("news");
@@ -142,7 +142,7 @@ describe("a watch goes on though all of the time without a connection is compact
     const [name] = scene.cluster.names;
     await scene.away(async () => {
       await scene.forget();
-      scene.cluster.kill(name!, "stays");
+      scene.cluster.kill(name!, "process");
       scene.cluster.start(name!);
       expect(await scene.cluster.ready()).toBe(true);
     });

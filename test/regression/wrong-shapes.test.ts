@@ -70,7 +70,7 @@ function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> 
   const app = of.namespace("app/");
   return {
     get: [method(of, "get"), ["a", { limit: 1 }]],
-    level: [method(of, "level"), ["a", { limit: 1 }]],
+    level: [method(of, "children"), ["a", { limit: 1 }]],
     put: [method(of, "put"), ["a", "2", { prevKv: true }]],
     delete: [method(of, "delete"), ["none", { prevKv: true }]],
     txn: [(options) => Reflect.apply(of.txn, of, [options]).then(op.get("a")).commit(), [{ timeoutMs: 5_000 }]],
@@ -82,7 +82,7 @@ function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> 
     compact: [method(of, "compact"), [0, { physical: false }]],
     moveLeader: [method(of, "moveLeader"), [member, {}]],
     status: [method(of, "status"), [node.clientUrl, {}]],
-    vitals: [method(of, "vitals"), [{ pastMs: 1 }]],
+    stats: [method(of, "stats"), [{ pastMs: 1 }]],
     hashKv: [method(of, "hashKv"), [node.clientUrl, { revision: 0 }]],
     snapshot: [method(of, "snapshot"), [{}]],
     namespace: [method(of, "namespace"), ["app/"]],
@@ -95,7 +95,7 @@ function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> 
     "lease.keepAliveOnce": [method(of.lease, "keepAliveOnce"), [lease, {}]],
     "lease.keepAlive": [method(of.lease, "keepAlive"), [lease, {}]],
     "lease.timeToLive": [method(of.lease, "timeToLive"), [lease, { keys: true }]],
-    "lease.details": [method(of.lease, "details"), [{ by: "end" }]],
+    "lease.details": [method(of.lease, "details"), [{ by: "expiry" }]],
     "lease.list": [method(of.lease, "list"), [{}]],
     "members.list": [method(of.members, "list"), [{ linearizable: true }]],
     "members.add": [method(of.members, "add"), [["not an address"], { isLearner: true }]],
@@ -229,7 +229,7 @@ describe("a known option of another type", () => {
     ["get", { prefix: "yes" }, "prefix"],
     ["put", { prevKv: 1 }, "prevKv"],
     ["put", { signal: new AbortController() }, "signal"],
-    ["Node.open", { heartbeatMs: "100" }, "heartbeatMs"],
+    ["Node.open", { heartbeatIntervalMs: "100" }, "heartbeatIntervalMs"],
     ["Node.open", { peers: [{ name: "n1" }] }, "peers[0].peerUrl"],
   ])("of %s (%o) is refused by name", async (name, options, option) => {
     const before = await revision();

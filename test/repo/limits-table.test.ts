@@ -7,7 +7,10 @@ import { quotaOf } from "../../src/server/background/quota.ts";
 import { DEFAULTS } from "../../src/server/options.ts";
 
 const read = (link: string): string => readFileSync(join("docs/reference", link), "utf8");
-const SETTINGS: Readonly<Record<string, unknown>> = { ...DEFAULTS, quotaBytes: quotaOf(DEFAULTS.quotaBytes) };
+const SETTINGS: Readonly<Record<string, unknown>> = {
+  ...DEFAULTS,
+  quotaBackendBytes: quotaOf(DEFAULTS.quotaBackendBytes),
+};
 const UNITS: Readonly<Record<string, number>> = { KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, s: 1_000 };
 
 const rows = read("limits.md")

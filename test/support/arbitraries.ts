@@ -5,7 +5,7 @@ import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids
 import { Header, type KeyValue, type Member, type ResponseHeader } from "../../src/protocol/key-value.ts";
 import type { Compare, Request, RequestOp, TxnRequest } from "../../src/protocol/requests.ts";
 import type { OpResult, Response, Result } from "../../src/protocol/responses.ts";
-import type { WatchRequest, WatchResponse, WireEvent } from "../../src/protocol/watch.ts";
+import type { WatchRequest, WireEvent, WireWatchResponse } from "../../src/protocol/watch.ts";
 
 /** fast-check's records have no prototype; ours are plain objects. */
 const plain = <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T> => arbitrary.map((value) => structuredClone(value));
@@ -111,10 +111,10 @@ export const anyRequest: fc.Arbitrary<Request> = plain(
     range,
     fc.record(
       {
-        ...{ kind: fc.constant("level" as const), prefix: bytes, separator: bytes, after: bytes },
+        ...{ kind: fc.constant("children" as const), prefix: bytes, separator: bytes, startAfter: bytes },
         ...{ limit: int, revision: int, serializable: flag },
       },
-      { requiredKeys: ["kind", "prefix", "separator", "after"] },
+      { requiredKeys: ["kind", "prefix", "separator", "startAfter"] },
     ),
     put,
     deleteRange,
@@ -133,7 +133,7 @@ export const anyRequest: fc.Arbitrary<Request> = plain(
     fc.constant({ kind: "status" as const }),
     fc
       .tuple(optional("pastMs", count), optional("own", flag))
-      .map(([past, own]) => ({ kind: "vitals" as const, ...past, ...own })),
+      .map(([past, own]) => ({ kind: "stats" as const, ...past, ...own })),
     optional("revision", int).map((more) => ({ kind: "hashKv" as const, ...more })),
     fc.tuple(int, optional("id", lease)).map(([ttl, more]) => ({ kind: "leaseGrant" as const, ttl, ...more })),
     fc.tuple(lease, optional("ifEmpty", flag)).map(([id, more]) => ({ kind: "leaseRevoke" as const, id, ...more })),
@@ -141,7 +141,7 @@ export const anyRequest: fc.Arbitrary<Request> = plain(
     fc.tuple(lease, optional("keys", flag)).map(([id, more]) => ({ kind: "leaseTimeToLive" as const, id, ...more })),
     fc.constant({ kind: "leaseList" as const }),
     fc.record(
-      { kind: fc.constant("leases" as const), by: fc.constantFrom("id", "end"), after: lease, limit: int },
+      { kind: fc.constant("leases" as const), by: fc.constantFrom("id", "expiry"), startAfter: lease, limit: int },
       { requiredKeys: ["kind"] },
     ),
     fc
@@ -208,7 +208,7 @@ const leaseDetails = fc.record(
   { requiredKeys: ["id", "ttl", "grantedTtl", "keys"] },
 );
 const figures = fc.array(int, { maxLength: 5 });
-const vitals = fc.record(
+const stats = fc.record(
   {
     ...{
       member: anyMember,
@@ -223,12 +223,12 @@ const vitals = fc.record(
   },
   { requiredKeys: ["member", "version", "clockAheadMs", "figures", "now", "samples", "peers"] },
 );
-const levelEntry = fc.record({ key: bytes, isFolder: fc.boolean(), count, modRevision: at });
+const childEntry = fc.record({ key: bytes, isFolder: fc.boolean(), count, modRevision: at });
 const result: fc.Arbitrary<Result> = fc.oneof(
   rangeResult,
   fc.record({
-    ...{ kind: fc.constant("level" as const), revision: at, more: fc.boolean() },
-    entries: fc.array(levelEntry, { maxLength: 4 }),
+    ...{ kind: fc.constant("children" as const), revision: at, more: fc.boolean() },
+    entries: fc.array(childEntry, { maxLength: 4 }),
   }),
   putResult,
   deleteResult,
@@ -262,7 +262,7 @@ const result: fc.Arbitrary<Result> = fc.oneof(
       ],
     },
   ),
-  fc.record({ kind: fc.constant("vitals" as const), members: fc.array(vitals, { maxLength: 3 }) }),
+  fc.record({ kind: fc.constant("stats" as const), members: fc.array(stats, { maxLength: 3 }) }),
   fc.record({
     kind: fc.constant("hashKv" as const),
     revision: at,
@@ -290,7 +290,7 @@ const result: fc.Arbitrary<Result> = fc.oneof(
   fc.record({ kind: fc.constant("leaseList" as const), leases: fc.array(lease, { maxLength: 3 }) }),
   fc.record({
     ...{ kind: fc.constant("snapshot" as const), revision: at, session: count, bytes },
-    ...{ isLast: fc.boolean(), aboutBytes: count, version: fc.string() },
+    ...{ isLast: fc.boolean(), estimatedBytes: count, version: fc.string() },
   }),
 );
 const header: fc.Arbitrary<ResponseHeader> = fc.record({
@@ -345,7 +345,7 @@ const event: fc.Arbitrary<WireEvent> = fc.oneof(
     { requiredKeys: ["type", "kv"] },
   ),
 );
-export const anyWatchResponse: fc.Arbitrary<WatchResponse> = stamped(
+export const anyWatchResponse: fc.Arbitrary<WireWatchResponse> = stamped(
   fc.record({
     header,
     watchId: int,

@@ -90,8 +90,8 @@ export class Rig {
     const rig = new Rig(options);
     await rig.world.settle(rig.listener.listen());
     onTestFinished(() => {
-      rig.world.host("server").kill("stays");
-      rig.world.host("client").kill("stays");
+      rig.world.host("server").kill("process");
+      rig.world.host("client").kill("process");
     });
     return rig;
   }

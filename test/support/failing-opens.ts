@@ -74,7 +74,7 @@ const WAYS: Readonly<Record<string, () => Promise<NodeOptions>>> = {
     }
     return { dir };
   },
-  "the options are wrong": async () => ({ dir: join(root, "options"), heartbeatMs: 900 }),
+  "the options are wrong": async () => ({ dir: join(root, "options"), heartbeatIntervalMs: 900 }),
   "the retention is wrong": async () => ({ dir: join(root, "retention"), autoCompactionRetention: "soon" }),
   "nobody answers where it joins": async () => ({
     dir: join(root, "joins"),

@@ -11,7 +11,7 @@ import { freeBlock } from "../../src/platform/node/ports.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
 import { initialStateOf } from "../../src/replica/bootstrap.ts";
-import { DEFAULT_TOKEN, type StaticMember } from "../../src/replica/options.ts";
+import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../src/replica/options.ts";
 import { encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
 import { memberRecords } from "../../src/state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../src/state-machine/state-store.ts";
@@ -39,7 +39,7 @@ async function* records(): AsyncGenerator<StateRecord, void, undefined> {
 async function createDirs(dir: string, members: readonly StaticMember[]): Promise<void> {
   const state = statePath(1);
   const first = members[0]!.name;
-  const bootstrap = { kind: "static", token: DEFAULT_TOKEN, members } as const;
+  const bootstrap = { kind: "static", clusterToken: DEFAULT_CLUSTER_TOKEN, members } as const;
   for (const { name } of members) {
     const world = nodeWorld({ dir: join(dir, name) });
     const { memberId, clusterId, conf, base, members: seeds } = initialStateOf(world, { name, bootstrap }, undefined);

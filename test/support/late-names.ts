@@ -42,5 +42,5 @@ const client = await connect({ endpoints: peers.map(({ clientUrl }) => clientUrl
 await client.put("a", "1", { timeoutMs: 20_000 });
 process.stdout.write((await client.get("a")).kvs[0]!.text());
 await client.close();
-for (const member of members) await member.close({ handOver: false });
+for (const member of members) await member.close({ transferLeadership: false });
 for (const server of servers) server.close();

@@ -7,7 +7,7 @@ type AtEnd = (close: () => Promise<void>) => void;
 /** Opens a member that clients reach at its `clientUrl`. It closes when the test ends. */
 export async function openNode(options: NodeOptions = {}, atEnd: AtEnd = onTestFinished): Promise<Node> {
   const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", ...options });
-  atEnd(() => node.close({ handOver: false }));
+  atEnd(() => node.close({ transferLeadership: false }));
   return node;
 }
 

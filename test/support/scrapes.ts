@@ -14,7 +14,7 @@ import { named } from "../../src/health/stats.ts";
 import { NodeMetrics } from "../../src/node/metrics.ts";
 import type { Logger } from "../../src/platform/log.ts";
 import type { Request } from "../../src/protocol/requests.ts";
-import type { VitalsResult } from "../../src/protocol/responses.ts";
+import type { StatsResult } from "../../src/protocol/responses.ts";
 import type { ApplierTurns } from "../../src/replica/applier.ts";
 import type { ProcessFigures } from "../../src/server/metrics/histograms.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
@@ -146,7 +146,7 @@ class PlantedMetrics extends NodeMetrics {
 
   constructor(planted: Partial<ProcessFigures>) {
     super();
-    this.#planted = { loopDelayP99Us: 0, loopDelayMaxUs: 0, ...planted };
+    this.#planted = { eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, ...planted };
   }
 
   override process(): ProcessFigures {
@@ -166,16 +166,16 @@ export class Cluster {
   }
 
   async open({ server, certificateDays = 90, process, log, turns }: Scenario): Promise<void> {
-    const clientCertificateEndsAt = this.#begunAt + certificateDays * DAY_MS;
+    const clientCertificateExpiresAt = this.#begunAt + certificateDays * DAY_MS;
     const members = NAMES.map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
     const opening = NAMES.map(async (name) => {
       const options = {
         ...{ name, listenClientUrl: `ws://${name}:7400`, listenPeerUrl: `ws://${name}:7401` },
-        ...{ tickMs: 500, heartbeatMs: 500, electionTimeoutMs: 3_000 },
-        bootstrap: { kind: "static", token: "alerts", members } as const,
+        ...{ tickMs: 500, heartbeatIntervalMs: 500, electionTimeoutMs: 3_000 },
+        bootstrap: { kind: "static", clusterToken: "alerts", members } as const,
         ...server,
       };
-      const metrics = new PlantedMetrics({ clientCertificateEndsAt, ...process });
+      const metrics = new PlantedMetrics({ clientCertificateExpiresAt, ...process });
       this.servers.set(name, await Server.open({ ...this.world.host(name).boot(log), turns }, options, metrics));
     });
     await this.world.settle(Promise.all(opening));
@@ -217,15 +217,15 @@ export class Cluster {
   }
 
   kill(name: string): void {
-    this.world.host(name).kill("stays");
+    this.world.host(name).kill("process");
     this.servers.get(name)?.kill();
     this.servers.delete(name);
   }
 
   /** As a member sees it. No scenario kills n1. */
   async findings(name: string = "n1"): Promise<readonly Finding[]> {
-    const asked = this.servers.get(name)!.handle({ kind: "vitals" }, { timeoutMs: 5_000 });
-    return asked.then(({ result }) => findings(named(result as VitalsResult)));
+    const asked = this.servers.get(name)!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
+    return asked.then(({ result }) => findings(named(result as StatsResult)));
   }
 
   async pages(): Promise<ReadonlyMap<string, string | undefined>> {

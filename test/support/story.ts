@@ -11,7 +11,7 @@ export class Story {
     this.cluster = new SimulatedCluster(this.world, { nodes: 3, ...options });
     for (const name of this.cluster.names) this.cluster.start(name);
     onTestFinished(() => {
-      for (const name of this.cluster.names) this.cluster.kill(name, "stays");
+      for (const name of this.cluster.names) this.cluster.kill(name, "process");
       expect(this.cluster.failures).toEqual([]);
     });
   }
@@ -43,8 +43,8 @@ export class Story {
   isolate(name: string): void {
     for (const other of this.cluster.names) {
       if (other === name) continue;
-      this.cluster.cut(name, other);
-      this.cluster.cut(other, name);
+      this.cluster.partition(name, other);
+      this.cluster.partition(other, name);
     }
   }
 }

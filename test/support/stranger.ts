@@ -34,7 +34,7 @@ type Samples = { readonly [K in Request["kind"]]: Omit<Extract<Request, { readon
 /** Those that ask for more than they must. `sampleOf` makes all others. */
 const SAMPLES: Partial<Samples> = {
   range: everything,
-  level: { prefix: new Uint8Array(), separator: value, after: new Uint8Array() },
+  children: { prefix: new Uint8Array(), separator: value, startAfter: new Uint8Array() },
   put: { key, value, prevKv: true },
   deleteRange: { ...everything, prevKv: true },
   txn: { compare: [], success: [{ kind: "range", ...everything }], failure: [] },

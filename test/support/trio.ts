@@ -55,7 +55,7 @@ export class Trio implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const node of this.nodes) await node.close({ handOver: false });
+    for (const node of this.nodes) await node.close({ transferLeadership: false });
   }
 }
 

@@ -138,7 +138,7 @@ export function registerServer(program: QuorateCommand): void {
           insecure,
           tls,
           ...(join === undefined
-            ? { peers, token: cluster?.token ?? settings.token }
+            ? { peers, clusterToken: cluster?.token ?? settings.token }
             : { join: { endpoints: join, username, password } }),
           jwtKeyFile,
           jwtAudience,

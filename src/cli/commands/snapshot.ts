@@ -99,7 +99,7 @@ async function save(file: string, command: Command): Promise<void> {
         // other requests.
         endpoint: named ? endpoints[0] : undefined,
         signal: limited ? AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) : signal,
-        onProgress: (bytes, aboutBytes) => bar.show(bytes, aboutBytes),
+        onProgress: (bytes, estimatedBytes) => bar.show(bytes, estimatedBytes),
       });
       // The total shown so far was an estimate.
       bar.show(saved.bytes, saved.bytes);
@@ -129,7 +129,7 @@ async function restore(file: string, options: RestoreFlags): Promise<void> {
   for (const { dir } of targets) await requireNewDir(dir);
   for (const { name, dir, peers, token } of targets) {
     const { memberId, revision } = await restoreSnapshot({
-      ...{ file, dir, name, peers, token, bumpRevision, withoutUsers },
+      ...{ file, dir, name, peers, clusterToken: token, bumpRevision, withoutUsers },
       ...(markCompacted === true ? { markCompacted } : {}),
     });
     process.stderr.write(`restored member ${name} (${formatId(memberId)}) at revision ${revision} into ${dir}\n`);
@@ -183,6 +183,6 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
   if (advertised !== undefined && advertised !== listed) {
     fail("badArguments", `--initial-cluster has ${own}=${listed} but should have ${own}=${advertised}`);
   }
-  const { DEFAULT_TOKEN } = await import("../../replica/options.ts");
-  return { targets: [{ name: own, dir, peers: initialCluster, token: token ?? DEFAULT_TOKEN }] };
+  const { DEFAULT_CLUSTER_TOKEN } = await import("../../replica/options.ts");
+  return { targets: [{ name: own, dir, peers: initialCluster, token: token ?? DEFAULT_CLUSTER_TOKEN }] };
 }

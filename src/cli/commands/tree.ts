@@ -35,7 +35,7 @@ async function read(
   depth: number,
 ): Promise<Pick<Branch, "below" | "more">> {
   const { separator, limit, rev: revision } = options;
-  const { header, entries, more } = await client.level(prefix, { ...call, separator, limit, revision });
+  const { header, entries, more } = await client.children(prefix, { ...call, separator, limit, revision });
   const at = { ...options, rev: revision || header.revision };
   const below: Branch[] = [];
   for (const entry of entries) {

@@ -20,7 +20,7 @@ import type {
 import { type Identity, NO_LOGIN, TOKEN_OVER } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { AuthenticateRequest, Request } from "../../protocol/requests.ts";
-import type { Response, StatusResult, VitalsResult, WiredVitals } from "../../protocol/responses.ts";
+import type { Response, StatsResult, StatusResult, WireStats } from "../../protocol/responses.ts";
 import type { WatchRequest } from "../../protocol/watch.ts";
 import type { SocketHost } from "../../server/listeners/websocket.ts";
 import type { ClientChannel } from "../../transport/client-channel.ts";
@@ -159,7 +159,7 @@ export class EtcdPage implements SocketHost {
     const reach = this.#reach(identity);
     if (request.kind === "authenticate") return this.#logIn(request);
     const channel = await reach.members.connect();
-    if (request.kind === "vitals") return this.#vitals(reach, channel, call);
+    if (request.kind === "stats") return this.#stats(reach, channel, call);
     // etcd lists its members even to unauthenticated clients. While authentication is enabled, reject that, so that the
     // web UI prompts for credentials.
     if (request.kind === "memberList" && credentialsOf(reach.login) === undefined) {
@@ -181,9 +181,9 @@ export class EtcdPage implements SocketHost {
     return { header, result: { kind: "authenticate", token } };
   }
 
-  async #vitals(reach: Reach, channel: ClientChannel, call: CallOptions): Promise<Response<VitalsResult>> {
+  async #stats(reach: Reach, channel: ClientChannel, call: CallOptions): Promise<Response<StatsResult>> {
     const { header, result } = await channel.call({ kind: "memberList" }, call);
-    const members = result.members.map(async (member): Promise<WiredVitals> => {
+    const members = result.members.map(async (member): Promise<WireStats> => {
       try {
         // A member's address may be unreachable from here. For the member that is already connected, reuse that
         // connection.
@@ -195,12 +195,12 @@ export class EtcdPage implements SocketHost {
         return { member, error: messageOf(error), ...none };
       }
     });
-    return { header, result: { kind: "vitals", members: await Promise.all(members) } };
+    return { header, result: { kind: "stats", members: await Promise.all(members) } };
   }
 }
 
 /** An etcd member reports fewer stats than a quorate member. */
-function vitalsOf(member: Member, status: StatusResult, time: number): WiredVitals {
+function vitalsOf(member: Member, status: StatusResult, time: number): WireStats {
   const { version, leader, revision, raftTerm, raftIndex, raftAppliedIndex, dbSize, dbSizeInUse } = status;
   const figures = {
     time,
@@ -213,7 +213,7 @@ function vitalsOf(member: Member, status: StatusResult, time: number): WiredVita
     appliedIndex: raftAppliedIndex,
     dbSizeBytes: dbSize,
     dbSizeInUseBytes: dbSizeInUse,
-    quotaBytes: status.dbSizeQuota,
+    quotaBackendBytes: status.dbSizeQuota,
   };
   const [names, now] = [Object.keys(figures), Object.values(figures)];
   return { member, version, leader, clockAheadMs: 0, figures: names, now, samples: [], peers: [] };

@@ -194,7 +194,7 @@ class EtcdChannel implements ClientChannel {
       case "leaseRevoke":
         if (request.ifEmpty === true) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
         return this.#called(request, options);
-      case "level":
+      case "children":
         return level(request, (part) => this.call(part, options));
       case "leases":
         return leases(request, (part) => this.call(part, options));

@@ -1,17 +1,17 @@
 /**
- * Emulates `client.level()` and `client.lease.details()` on a real etcd, which has no such calls. This takes one call
+ * Emulates `client.children()` and `client.lease.details()` on a real etcd, which has no such calls. This takes one call
  * for each large folder and for each lease.
  */
 import { equalBytes, fromByteString, toByteString } from "../../base/bytes.ts";
 import { compareIds, type LeaseId, type Revision } from "../../base/ids.ts";
 import { endOf, folderOf, LEVEL_ENTRIES_MAX, levelSpan, lowOf } from "../../protocol/folders.ts";
 import { LEVEL_COUNT_MAX, prefixEnd, selecting } from "../../protocol/range.ts";
-import type { LeasesRequest, LevelRequest, RangeRequest, Request } from "../../protocol/requests.ts";
+import type { ChildrenRequest, LeasesRequest, RangeRequest, Request } from "../../protocol/requests.ts";
 import type {
+  ChildEntry,
+  ChildrenResult,
   LeaseDetails,
   LeasesResult,
-  LevelEntry,
-  LevelResult,
   Response,
   ResultOf,
 } from "../../protocol/responses.ts";
@@ -30,13 +30,13 @@ const LEASES_AT_ONCE = 64;
  * etcd counts all keys of a range, even if it returns only a few. So after a large folder, we read only a narrow range
  * after it. Then we widen the range step by step, until the next large folder.
  */
-export async function level(request: LevelRequest, ask: Ask): Promise<Response<LevelResult>> {
+export async function level(request: ChildrenRequest, ask: Ask): Promise<Response<ChildrenResult>> {
   const { prefix, separator, limit = 0, revision: asked = 0, serializable } = request;
   const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
   const { low, high } = levelSpan(request);
-  const entries: { -readonly [K in keyof LevelEntry]: LevelEntry[K] }[] = [];
+  const entries: { -readonly [K in keyof ChildEntry]: ChildEntry[K] }[] = [];
   /** Folders whose keys we have not all seen. They are counted at the end. */
-  const large: LevelEntry[] = [];
+  const large: ChildEntry[] = [];
   let header: Response["header"] | undefined;
   let at = asked;
   let page = PAGE;
@@ -78,7 +78,12 @@ export async function level(request: LevelRequest, ask: Ask): Promise<Response<L
     ask,
   );
   for (const entry of kept) entry.count = Math.min(entry.count, LEVEL_COUNT_MAX + 1);
-  const result: LevelResult = { kind: "level", revision: header.revision, entries: kept, more: entries.length > most };
+  const result: ChildrenResult = {
+    kind: "children",
+    revision: header.revision,
+    entries: kept,
+    more: entries.length > most,
+  };
   return { header, result };
 }
 
@@ -106,18 +111,18 @@ async function count(
 }
 
 export async function leases(request: LeasesRequest, ask: Ask): Promise<Response<LeasesResult>> {
-  const { by = "id", after, limit = 0 } = request;
+  const { by = "id", startAfter: after, limit = 0 } = request;
   const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
   const { header, result } = await ask({ kind: "leaseList" });
   const ids = result.leases.filter((id) => after === undefined || id > after).sort(compareIds);
   const details: LeaseDetails[] = [];
   // To find the leases that expire first, we need the TTLs of all leases.
-  const wanted = by === "end" ? ids : ids.slice(0, most);
+  const wanted = by === "expiry" ? ids : ids.slice(0, most);
   for (let i = 0; i < wanted.length; i += LEASES_AT_ONCE) {
     const some = await Promise.all(wanted.slice(i, i + LEASES_AT_ONCE).map((id) => detailsOf(id, ask)));
     details.push(...some.filter((lease) => lease !== undefined));
   }
-  if (by === "end") details.sort((a, b) => a.ttl - b.ttl || compareIds(a.id, b.id));
+  if (by === "expiry") details.sort((a, b) => a.ttl - b.ttl || compareIds(a.id, b.id));
   return { header, result: { kind: "leases", leases: details.slice(0, most), more: ids.length > most } };
 }
 

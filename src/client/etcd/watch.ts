@@ -10,7 +10,7 @@ import { FRONT_BYTES, framed, MessageDeframer } from "../../protocol/etcd/framin
 import { WATCH } from "../../protocol/etcd/messages.ts";
 import { errorOf, GRPC, isTokenOver } from "../../protocol/etcd/status.ts";
 import type { ResponseHeader } from "../../protocol/key-value.ts";
-import type { WatchRequest, WatchResponse } from "../../protocol/watch.ts";
+import type { WatchRequest, WireWatchResponse } from "../../protocol/watch.ts";
 import type { HttpCall } from "../../transport/http-client.ts";
 import { endOfCall, unreadable } from "./status.ts";
 
@@ -202,7 +202,7 @@ export class EtcdWatch implements WatchStream {
     return call;
   }
 
-  #receive(response: WatchResponse): WatchResponse | undefined {
+  #receive(response: WireWatchResponse): WireWatchResponse | undefined {
     if (response.events.length > 0 && response.header.revision >= this.#start) this.#start = 0;
     if (!response.created) return response;
     this.#isBusy = false;

@@ -10,7 +10,7 @@ import type { KeyValue, Member, ResponseHeader } from "../key-value.ts";
 import { REQUESTS, RESULTS } from "../request-table.ts";
 import type { Request } from "../requests.ts";
 import type { Response, Result, ResultOf, StatusResult } from "../responses.ts";
-import type { WatchCreate, WatchRequest, WatchResponse, WireEvent } from "../watch.ts";
+import type { WatchCreate, WatchRequest, WireEvent, WireWatchResponse } from "../watch.ts";
 import { entriesOf, KEY_VALUE, keyValue, MEMBER, messageOfKind, optionalKeyValue } from "./derived-messages.ts";
 import { boolean, bytes, cluster, count, integer, listOf, member, oneOf, optional, small, text } from "./fields.ts";
 import type { Json, JsonObject } from "./json.ts";
@@ -345,7 +345,7 @@ const EVENT = new MessageLayout<WireEvent>({
 });
 
 const EVENTS = listOf(part(EVENT));
-const STATE_FIELDS: ProtobufFieldsOf<Omit<WatchResponse, "header" | "events">> = {
+const STATE_FIELDS: ProtobufFieldsOf<Omit<WireWatchResponse, "header" | "events">> = {
   watchId: [2, integer],
   created: [3, boolean],
   canceled: [4, boolean],
@@ -358,7 +358,7 @@ const WATCH_STATE = new MessageLayout(STATE_FIELDS);
 /** Thousands of watchers of one key get the same events, so their encoding is cached. */
 let lastEvents = { events: EVENTS.absent, bytes: EMPTY };
 
-function writeWatchResponse(to: ProtobufWriter, response: WatchResponse): void {
+function writeWatchResponse(to: ProtobufWriter, response: WireWatchResponse): void {
   const { events, header } = response;
   headerField.write(to, 1, header);
   WATCH_STATE.write(to, response);
@@ -371,7 +371,7 @@ function writeWatchResponse(to: ProtobufWriter, response: WatchResponse): void {
   }
 }
 
-export const WATCH: Method<EtcdWatchRequest, WatchResponse> = method(
+export const WATCH: Method<EtcdWatchRequest, WireWatchResponse> = method(
   "/etcdserverpb.Watch/Watch",
   "/watch",
   choice<EtcdWatchRequest>(
@@ -383,7 +383,7 @@ export const WATCH: Method<EtcdWatchRequest, WatchResponse> = method(
     },
     () => ({ kind: "ignored" }),
   ),
-  new MessageLayout<WatchResponse>(
+  new MessageLayout<WireWatchResponse>(
     { header: [1, headerField], ...STATE_FIELDS, events: [11, EVENTS] },
     undefined,
     writeWatchResponse,

@@ -56,7 +56,7 @@ export interface LeaseKeeperOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
-  readonly heartbeatMs: number;
+  readonly heartbeatIntervalMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
   readonly replica: Pick<Replica, "soft" | "machine" | "atBoundary" | "ask" | "propose" | "linearizable">;
 }
@@ -248,7 +248,10 @@ export class LeaseKeeper implements Part {
    * Scans all leases that the user may see, a slice per event loop iteration, and returns the first ones in the
    * requested order.
    */
-  async #details({ by, after, limit = 0, user = NOBODY }: LeasesRequest, deadline: number): Promise<LeasesResult> {
+  async #details(
+    { by, startAfter: after, limit = 0, user = NOBODY }: LeasesRequest,
+    deadline: number,
+  ): Promise<LeasesResult> {
     const { clock, replica } = this.#o;
     const term = await this.#primary(deadline);
     await replica.linearizable(deadline);
@@ -258,7 +261,7 @@ export class LeaseKeeper implements Part {
     let more = false;
     const cut = (): void => {
       first = first.filter((lease) => lessor.lookup(lease.id) === lease);
-      first.sort(by === "end" ? byDeadline : byId);
+      first.sort(by === "expiry" ? byDeadline : byId);
       more ||= first.length > most;
       first.length = Math.min(first.length, most);
     };
@@ -270,7 +273,7 @@ export class LeaseKeeper implements Part {
         await this.#within(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
         if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
       }
-      if (by !== "end" && after !== undefined && lease.id <= after) continue;
+      if (by !== "expiry" && after !== undefined && lease.id <= after) continue;
       if (!access.seesLease(user, lease)) continue;
       // This starts the timer of a lease that has none yet.
       this.#expiry.timeToLive(lease, clock.now());
@@ -312,9 +315,9 @@ export class LeaseKeeper implements Part {
   }
 
   #round(): void {
-    const { clock, heartbeatMs, replica } = this.#o;
+    const { clock, heartbeatIntervalMs, replica } = this.#o;
     const now = clock.now();
-    const late = now - this.#lastRoundAt > ROUND_MS + 3 * heartbeatMs;
+    const late = now - this.#lastRoundAt > ROUND_MS + 3 * heartbeatIntervalMs;
     this.#lastRoundAt = now;
     const term = this.#term;
     if (term === undefined) return;

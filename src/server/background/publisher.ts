@@ -16,7 +16,7 @@ export interface PublisherOptions {
   readonly clock: Clock;
   readonly disk: Disk;
   readonly log: Logger;
-  readonly heartbeatMs: number;
+  readonly heartbeatIntervalMs: number;
   readonly replica: Pick<
     Replica,
     "id" | "peerUrl" | "isRunning" | "soft" | "machine" | "linearizable" | "propose" | "changeMembers"
@@ -88,13 +88,13 @@ export class Publisher implements Part {
   }
 
   /** After the attempt, checks again whether everything is published. */
-  #goOn(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatMs): void {
+  #goOn(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatIntervalMs): void {
     this.#busy = true;
     const again = (ms: number) => (): void => {
       this.#busy = false;
       this.#o.clock.after(ms, () => this.publish());
     };
-    attempt.then(again(afterMs), again(this.#o.heartbeatMs));
+    attempt.then(again(afterMs), again(this.#o.heartbeatIntervalMs));
   }
 }
 

@@ -34,19 +34,19 @@ const KEYS_SHARE = 0.5;
 const WARN_AT = 0.8;
 
 /** Returns `Infinity` if there is no quota. Throws `BAD_CONFIG`. */
-export function quotaOf(quotaBytes: number): number {
-  if (!Number.isSafeInteger(quotaBytes)) {
-    throw badConfig(`quotaBytes must be a whole number, not ${quotaBytes}`);
+export function quotaOf(quotaBackendBytes: number): number {
+  if (!Number.isSafeInteger(quotaBackendBytes)) {
+    throw badConfig(`quotaBackendBytes must be a whole number, not ${quotaBackendBytes}`);
   }
-  if (quotaBytes < 0) return Infinity;
-  return quotaBytes === 0 ? DEFAULT_BYTES : quotaBytes;
+  if (quotaBackendBytes < 0) return Infinity;
+  return quotaBackendBytes === 0 ? DEFAULT_BYTES : quotaBackendBytes;
 }
 
 export interface QuotaKeeperOptions {
   readonly clock: Clock;
   readonly log: Logger;
   /** 0: etcd's default of 2 GiB. Below 0: no quota. */
-  readonly quotaBytes: number;
+  readonly quotaBackendBytes: number;
   /** The memory that the process may use. Default: no limit for the key index. */
   readonly memoryBytes?: number | undefined;
   readonly replica: Pick<Replica, "id" | "machine" | "usedBytes" | "propose">;
@@ -64,25 +64,25 @@ export class QuotaKeeper implements Part {
   #stopped = false;
 
   constructor(options: QuotaKeeperOptions) {
-    const { quotaBytes, memoryBytes = Infinity, log } = options;
+    const { quotaBackendBytes, memoryBytes = Infinity, log } = options;
     this.#o = options;
-    this.#quota = quotaOf(quotaBytes);
+    this.#quota = quotaOf(quotaBackendBytes);
     this.#keyQuota = this.#quota === Infinity ? Infinity : Math.floor(memoryBytes * KEYS_SHARE);
     if (this.#quota > LARGE_BYTES && this.#quota !== Infinity) {
       log.warn(
-        { quotaBytes, most: LARGE_BYTES },
+        { quotaBackendBytes, most: LARGE_BYTES },
         "the quota is larger than recommended: restarts and snapshots take long",
       );
     }
   }
 
   /** 0: no quota. */
-  get quotaBytes(): number {
+  get quotaBackendBytes(): number {
     return this.#quota === Infinity ? 0 : this.#quota;
   }
 
   /** The memory limit of the key index. 0: no quota. */
-  get keyQuotaBytes(): number {
+  get indexQuotaBytes(): number {
     return this.#keyQuota === Infinity ? 0 : this.#keyQuota;
   }
 
@@ -123,7 +123,12 @@ export class QuotaKeeper implements Part {
     if (this.isFull || this.#proposing || this.#stopped) return;
     const { usedBytes, machine } = this.#o.replica;
     this.#o.log.warn(
-      { usedBytes, quotaBytes: this.quotaBytes, keyBytes: machine.metrics.keyBytes, keyQuotaBytes: this.keyQuotaBytes },
+      {
+        usedBytes,
+        quotaBackendBytes: this.quotaBackendBytes,
+        keyBytes: machine.metrics.keyBytes,
+        indexQuotaBytes: this.indexQuotaBytes,
+      },
       "out of space: writes are refused",
     );
     this.#propose("activate");
@@ -141,7 +146,7 @@ export class QuotaKeeper implements Part {
     const isNear = keyBytes >= this.#keyQuota * WARN_AT;
     if (isNear && !this.#warned) {
       this.#o.log.warn(
-        { keyBytes, keyQuotaBytes: this.#keyQuota },
+        { keyBytes, indexQuotaBytes: this.#keyQuota },
         "the keys take much memory: writes will be refused at the limit",
       );
     }

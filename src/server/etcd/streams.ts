@@ -134,12 +134,12 @@ async function* snapshotBlobs(
   const { session } = part;
   try {
     for (let number = 1; !part.isLast; number++) {
-      const { bytes, aboutBytes } = part;
+      const { bytes, estimatedBytes } = part;
       digest.update(bytes);
       for (let at = 0; at < bytes.length; at += BLOB_BYTES) {
         const blob = bytes.subarray(at, at + BLOB_BYTES);
         sent += blob.length;
-        yield { remainingBytes: Math.max(1, aboutBytes - sent), blob, version };
+        yield { remainingBytes: Math.max(1, estimatedBytes - sent), blob, version };
       }
       part = await ask({ kind: "snapshot", session, part: number });
     }

@@ -2,7 +2,7 @@
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import { type EtcdWatchRequest, WATCH } from "../../protocol/etcd/messages.ts";
-import type { WatchResponse } from "../../protocol/watch.ts";
+import type { WireWatchResponse } from "../../protocol/watch.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 import type { Caller, Streaming } from "./handlers.ts";
@@ -11,7 +11,7 @@ import type { Caller, Streaming } from "./handlers.ts";
  * After a lost connection, some clients resume from the revision in the last header. Historical events come in batches,
  * so the header must have the revision of the last event, or the client would miss later ones.
  */
-function stamped(response: WatchResponse): WatchResponse {
+function stamped(response: WireWatchResponse): WireWatchResponse {
   const { header, events } = response;
   const last = events.at(-1)?.kv.modRevision ?? header.revision;
   return last < header.revision ? { ...response, header: { ...header, revision: revision(last) } } : response;
@@ -25,7 +25,7 @@ function acceptsEmptyResponses({ userAgent }: Caller): boolean {
   return !userAgent.includes("grpc-python");
 }
 
-export function watchHandler(service: Service): Streaming<EtcdWatchRequest, WatchResponse> {
+export function watchHandler(service: Service): Streaming<EtcdWatchRequest, WireWatchResponse> {
   return {
     method: WATCH,
     open(call) {

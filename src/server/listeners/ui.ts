@@ -8,7 +8,7 @@ import { StoreError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import type { PageFile } from "../../platform/world.ts";
 import type { Identity } from "../../protocol/identity.ts";
-import { PAGE_MODES, type PageMode, ruleOf } from "../../protocol/request-table.ts";
+import { PAGE_MODES, ruleOf, type UiMode } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import { isLoopback, parseAddress } from "../../transport/address.ts";
 import { type HttpExchange, sendAnswer, textAnswer } from "../../transport/http-exchange.ts";
@@ -17,7 +17,7 @@ import type { Service } from "../service.ts";
 
 export interface PageOptions {
   /** Default: "edit" if the member listens on a loopback address, else "read". */
-  readonly ui?: PageMode | undefined;
+  readonly ui?: UiMode | undefined;
   readonly loadPage?: (() => Promise<PageFile | undefined>) | undefined;
   readonly listenClientUrl?: string | undefined;
   readonly advertiseClientUrl?: string | undefined;
@@ -49,7 +49,7 @@ export type PageHost = Pick<Service, "members" | "userName" | "log">;
 export class PageDoor {
   readonly #service: PageHost;
   readonly #o: PageOptions;
-  readonly #mode: PageMode;
+  readonly #mode: UiMode;
   #file: Promise<PageFile | undefined> | undefined;
 
   constructor(service: PageHost, options: PageOptions) {
@@ -127,7 +127,7 @@ export class PageDoor {
 /** Throws `PERMISSION_DENIED`. */
 export type PageGuard = (request: Request | "watch", identity: Identity, isAuthenticated?: boolean) => void;
 
-function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: PageMode, options: PageOptions): void {
+function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: UiMode, options: PageOptions): void {
   if (file === undefined) {
     sendAnswer(exchange, textAnswer(404, "this build of quorate has no page\n"));
     return;

@@ -5,7 +5,7 @@
  */
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { agreeingQuorum } from "../../health/checks.ts";
-import type { MemberVitals } from "../../health/stats.ts";
+import type { MemberStats } from "../../health/stats.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { HashKvResult } from "../../protocol/responses.ts";
@@ -56,7 +56,7 @@ export class ConsistencyCheck {
   }
 
   /** `members` are the current stats of all members. This member's stats were read from `machine`. */
-  async round(members: readonly MemberVitals[], machine: Machine): Promise<void> {
+  async round(members: readonly MemberStats[], machine: Machine): Promise<void> {
     const { replica } = this.#o;
     if (machine !== replica.machine) return;
     const found = agreeingQuorum(replica.id, members, replica.conf.voters);
@@ -93,7 +93,7 @@ export class ConsistencyCheck {
 
   /** As the leader, this member could spread its state to others in a snapshot. */
   #giveUpLeadership(): void {
-    if (this.hasMismatch) void this.#o.replica.handOver(this.#mismatch!.quorum);
+    if (this.hasMismatch) void this.#o.replica.transferLeadership(this.#mismatch!.quorum);
   }
 
   /** True only if a quorum of voters agrees on the hash of the keys, and this member has a different one. */

@@ -5,10 +5,10 @@
  */
 
 import { type Finding, findings } from "../../health/checks.ts";
-import { type MemberVitals, named } from "../../health/stats.ts";
+import { type MemberStats, named } from "../../health/stats.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
-import type { VitalsResult } from "../../protocol/responses.ts";
+import type { StatsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { ConsistencyCheck } from "./consistency.ts";
 
@@ -19,7 +19,7 @@ export interface HealthLogOptions {
   readonly log: Logger;
   readonly replica: Replica;
   /** Collects the stats of all members. */
-  readonly vitals: () => Promise<VitalsResult>;
+  readonly stats: () => Promise<StatsResult>;
   readonly consistency: ConsistencyCheck;
   readonly isLeaderless: () => boolean;
 }
@@ -46,15 +46,15 @@ export class HealthLog {
   }
 
   async #round(): Promise<void> {
-    const { replica, vitals, consistency } = this.#o;
+    const { replica, stats, consistency } = this.#o;
     const { machine } = replica;
-    const members = named(await vitals());
+    const members = named(await stats());
     if (!replica.isRunning) return;
     this.#report(members);
     await consistency.round(members, machine);
   }
 
-  #report(members: readonly MemberVitals[]): void {
+  #report(members: readonly MemberStats[]): void {
     const { log, replica, isLeaderless } = this.#o;
     if (replica.soft.role !== "leader" && !isLeaderless()) {
       this.#known = new Map();

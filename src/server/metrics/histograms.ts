@@ -1,6 +1,6 @@
 /** The latency histograms of a member. All other metrics are rows in registry.ts. */
 import { Histogram } from "../../base/histogram.ts";
-import type { Figures } from "../../health/stats.ts";
+import type { Stats } from "../../health/stats.ts";
 import type { Timings } from "../../replica/observer.ts";
 import { RecentHistogram } from "./windowed-histogram.ts";
 
@@ -72,12 +72,12 @@ export interface Lately {
 
 /** 0 means unknown. */
 export interface ProcessFigures
-  extends Pick<Figures, "cpuMs" | "memoryBytes" | "openFiles" | "filesMax" | "loopDelayP99Us" | "startedAt">,
-    Pick<Figures, "diskFreeBytes" | "diskBytes" | "clientCertificateEndsAt" | "peerCertificateEndsAt"> {
-  readonly loopDelayMaxUs: number;
+  extends Pick<Stats, "cpuMs" | "memoryBytes" | "openFds" | "maxFds" | "eventLoopDelayP99Us" | "startedAt">,
+    Pick<Stats, "diskFreeBytes" | "diskBytes" | "clientCertificateExpiresAt" | "peerCertificateExpiresAt"> {
+  readonly eventLoopDelayMaxUs: number;
 }
 
 const NO_PROCESS: ProcessFigures = {
-  ...{ cpuMs: 0, memoryBytes: 0, openFiles: 0, filesMax: 0, loopDelayP99Us: 0, loopDelayMaxUs: 0, startedAt: 0 },
-  ...{ diskFreeBytes: 0, diskBytes: 0, clientCertificateEndsAt: 0, peerCertificateEndsAt: 0 },
+  ...{ cpuMs: 0, memoryBytes: 0, openFds: 0, maxFds: 0, eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, startedAt: 0 },
+  ...{ diskFreeBytes: 0, diskBytes: 0, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 },
 };

@@ -3,7 +3,7 @@
  * that etcd also has keep etcd's names, so that etcd's dashboards work.
  */
 import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
-import type { Figures, Sample, Trends } from "../../health/stats.ts";
+import type { Sample, Stats, Trends } from "../../health/stats.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Passwords } from "../../platform/passwords.ts";
 import type { ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
@@ -46,7 +46,7 @@ type Value = number | readonly Labelled[];
 
 export interface Figure<V extends Value = number> {
   read(member: Measured): V;
-  /** Undefined if only `client.vitals()` reports the value. */
+  /** Undefined if only `client.stats()` reports the value. */
   readonly metric?: readonly [type: "gauge" | "counter", name: string, help: string];
   /** The factor that converts the value to its unit in `/metrics`. Default: 1. */
   readonly unit?: number;
@@ -98,20 +98,20 @@ const SAMPLED: Table<keyof Sample> = {
   watchers: gauge("etcd_debugging_mvcc_watcher_total", "watchers", ({ watches }) => watches.watchers),
   dbSizeBytes: gauge("etcd_mvcc_db_total_size_in_bytes", "size of the state on disk", ({ status }) => status.diskBytes),
   dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
-  keyBytes: gauge("quorate_keys_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
+  indexBytes: gauge("quorate_keys_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
   writeP99Us: own(({ lately }) => lately.write * 1e6),
   fsyncP99Us: own(({ lately }) => lately.fsync * 1e6),
-  loopDelayP99Us: gauge(
+  eventLoopDelayP99Us: gauge(
     "quorate_event_loop_delay_p99_seconds",
     "event loop delay in the last ten seconds, p99",
-    ({ process }) => process.loopDelayP99Us,
+    ({ process }) => process.eventLoopDelayP99Us,
     1e-6,
   ),
   cpuMs: own(({ process }) => process.cpuMs),
   memoryBytes: own(({ process }) => process.memoryBytes),
-  openFiles: own(({ process }) => process.openFiles),
+  openFds: own(({ process }) => process.openFds),
   leasesRenewed: counter(
     "etcd_debugging_lease_renewed_total",
     "keep-alives that this member answered as the leader",
@@ -130,7 +130,7 @@ const SAMPLED: Table<keyof Sample> = {
 const exact = (hash: string): number => Number.parseInt(hash.slice(0, 13), 16);
 
 /** Not sampled: only the current value is known. */
-const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
+const NEWEST: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   term: own(({ replica }) => replica.status().term),
   lastIndex: own(({ replica }) => replica.status().lastIndex),
   appliedIndex: gauge(
@@ -152,25 +152,25 @@ const NEWEST: Table<Exclude<keyof Figures, keyof Sample | keyof Trends>> = {
     "last compacted revision",
     ({ replica }) => replica.machine.compactRevision,
   ),
-  quotaBytes: gauge(
+  quotaBackendBytes: gauge(
     "etcd_server_quota_backend_bytes",
     "quota of the state, 0 if there is none",
-    ({ quota }) => quota.quotaBytes,
+    ({ quota }) => quota.quotaBackendBytes,
   ),
-  keyQuotaBytes: gauge(
+  indexQuotaBytes: gauge(
     "quorate_keys_memory_quota_bytes",
     "limit of quorate_keys_memory_bytes, 0 if none",
-    ({ quota }) => quota.keyQuotaBytes,
+    ({ quota }) => quota.indexQuotaBytes,
   ),
   silentPeers: own(({ counts }) => counts.peers.filter(({ silences }) => silences > 2).length),
   isLeaderless: own(({ isLeaderless }) => Number(isLeaderless())),
-  isFull: own(({ quota }) => Number(quota.isFull)),
-  filesMax: own(({ process }) => process.filesMax),
+  noSpaceAlarm: own(({ quota }) => Number(quota.isFull)),
+  maxFds: own(({ process }) => process.maxFds),
   diskFreeBytes: own(({ process }) => process.diskFreeBytes),
   diskBytes: own(({ process }) => process.diskBytes),
   startedAt: own(({ process }) => process.startedAt),
-  clientCertificateEndsAt: own(({ process }) => process.clientCertificateEndsAt),
-  peerCertificateEndsAt: own(({ process }) => process.peerCertificateEndsAt),
+  clientCertificateExpiresAt: own(({ process }) => process.clientCertificateExpiresAt),
+  peerCertificateExpiresAt: own(({ process }) => process.peerCertificateExpiresAt),
   lastBackupAt: gauge(
     "quorate_last_backup_timestamp_seconds",
     "when a client last saved a snapshot of this member, in seconds since 1970; 0 if none did since the start",
@@ -230,12 +230,12 @@ const OTHERS: readonly Figure<Value>[] = [
   gauge("etcd_cluster_version", "1 for the version of the cluster, as etcd's clients see it", () => [
     [`cluster_version="${ETCD_CLUSTER_VERSION.replace(/\.\d+$/, "")}"`, 1],
   ]),
-  gauge("process_open_fds", "open files and sockets", ({ process }) => process.openFiles || []),
-  gauge("process_max_fds", "the most open files and sockets", ({ process }) => process.filesMax || []),
+  gauge("process_open_fds", "open files and sockets", ({ process }) => process.openFds || []),
+  gauge("process_max_fds", "the most open files and sockets", ({ process }) => process.maxFds || []),
   gauge(
     "quorate_event_loop_delay_max_seconds",
     "event loop delay in the last ten seconds, maximum",
-    ({ process }) => process.loopDelayMaxUs,
+    ({ process }) => process.eventLoopDelayMaxUs,
     1e-6,
   ),
   gauge("quorate_disk_free_bytes", "space left on the disk of the data directory", ({ process }) =>
@@ -245,7 +245,7 @@ const OTHERS: readonly Figure<Value>[] = [
     "quorate_certificate_expiry_timestamp_seconds",
     "when the certificate shown to clients or peers ends, in seconds since 1970",
     ({ process }) =>
-      Object.entries({ clients: process.clientCertificateEndsAt, peers: process.peerCertificateEndsAt }).flatMap(
+      Object.entries({ clients: process.clientCertificateExpiresAt, peers: process.peerCertificateExpiresAt }).flatMap(
         ([whom, at]) => (at === 0 ? [] : [[`shown_to="${whom}"`, at / 1_000]]),
       ),
   ),
@@ -341,7 +341,7 @@ const valuesOf = <N extends string>(table: Table<N>, member: Measured): Readonly
   >;
 
 export const sampleOf = (member: Measured): Sample => valuesOf(SAMPLED, member);
-export const newestOf = (member: Measured): Omit<Figures, keyof Trends> => ({
+export const newestOf = (member: Measured): Omit<Stats, keyof Trends> => ({
   ...sampleOf(member),
   ...valuesOf(NEWEST, member),
 });

@@ -9,8 +9,8 @@ import { FIVE_MINUTES, type Sample, type Trends, trendsOf, withNames } from "../
 import { sleep, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { Member } from "../../protocol/key-value.ts";
-import type { VitalsRequest } from "../../protocol/requests.ts";
-import type { VitalsResult, WiredVitals } from "../../protocol/responses.ts";
+import type { StatsRequest } from "../../protocol/requests.ts";
+import type { StatsResult, WireStats } from "../../protocol/responses.ts";
 import type { Part } from "../../replica/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
@@ -34,10 +34,10 @@ export interface VitalsOptions
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }
 
-/** The member needs the sink before it creates `Vitals`, because the sink measures the replica. */
+/** The member needs the sink before it creates `StatsCollector`, because the sink measures the replica. */
 export { MetricsSink };
 
-export class Vitals implements Part {
+export class StatsCollector implements Part {
   readonly consistency: ConsistencyCheck;
   readonly #o: VitalsOptions;
   readonly #ring = new Ring();
@@ -51,7 +51,7 @@ export class Vitals implements Part {
     this.#o = options;
     const consistency = new ConsistencyCheck(options);
     this.consistency = consistency;
-    this.#log = new HealthLog({ ...options, consistency, vitals: () => this.all({ kind: "vitals" }) });
+    this.#log = new HealthLog({ ...options, consistency, stats: () => this.all({ kind: "stats" }) });
     this.#process = options.metrics.process();
     this.#lately = options.metrics.lately();
   }
@@ -87,7 +87,7 @@ export class Vitals implements Part {
   }
 
   /** Returns the stats of this member only. */
-  own({ pastMs = 0 }: VitalsRequest): VitalsResult {
+  own({ pastMs = 0 }: StatsRequest): StatsResult {
     const { replica } = this.#o;
     const { id, machine, soft } = replica;
     const { progress } = replica.status();
@@ -97,7 +97,7 @@ export class Vitals implements Part {
     const { ownCommand, startCommands = {} } = this.#o;
     // Do not reveal this machine's paths to other machines.
     const isLocal = hostsOf({ member }).every(isLoopback);
-    const vitals: WiredVitals = {
+    const stats: WireStats = {
       member,
       version: VERSION,
       leader: soft.leader,
@@ -113,19 +113,19 @@ export class Vitals implements Part {
       ownCommand: isLocal ? ownCommand : undefined,
       starts: isLocal ? Object.entries(startCommands).map(([name, command]) => ({ name, command })) : undefined,
     };
-    return { kind: "vitals", members: [vitals] };
+    return { kind: "stats", members: [stats] };
   }
 
   /** Returns the stats of all members, ordered by id. */
-  async all(request: VitalsRequest): Promise<VitalsResult> {
+  async all(request: StatsRequest): Promise<StatsResult> {
     const { replica } = this.#o;
     const asked = replica.machine
       .members()
       .map((member) => (member.id === replica.id ? this.own(request).members[0]! : this.#other(member, request)));
-    return { kind: "vitals", members: await Promise.all(asked) };
+    return { kind: "stats", members: await Promise.all(asked) };
   }
 
-  async #other(member: Member, request: VitalsRequest): Promise<WiredVitals> {
+  async #other(member: Member, request: StatsRequest): Promise<WireStats> {
     const { clock, replica } = this.#o;
     const deadline = clock.now() + ANSWER_MS;
     for (;;) {
@@ -133,10 +133,10 @@ export class Vitals implements Part {
       try {
         if (replica.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
         const { members } = await replica.ask(member.id, { ...request, own: true }, deadline);
-        const [vitals] = members;
-        if (vitals === undefined) throw new StoreError("INTERNAL");
-        const time = vitals.now[vitals.figures.indexOf("time")] ?? begunAt;
-        return { ...vitals, clockAheadMs: Math.round(time - (begunAt + clock.wallNow()) / 2) };
+        const [stats] = members;
+        if (stats === undefined) throw new StoreError("INTERNAL");
+        const time = stats.now[stats.figures.indexOf("time")] ?? begunAt;
+        return { ...stats, clockAheadMs: Math.round(time - (begunAt + clock.wallNow()) / 2) };
       } catch (error) {
         // A leader change fails the calls to all peers, so retry. Any other error becomes that member's result.
         if (!StoreError.is(error, "LEADER_CHANGED") || clock.now() + RETRY_MS >= deadline) {

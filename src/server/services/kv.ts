@@ -32,7 +32,7 @@ export function kvHandlers({
   maxTxnKeys,
   metrics,
   random,
-}: KvOptions): Pick<Handlers, "range" | "level" | "put" | "txn" | "compact" | "register"> {
+}: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await replica.linearizable(call.deadline);
     const one = replica.machine.rangeOne(request);
@@ -58,7 +58,7 @@ export function kvHandlers({
       // This is the most frequent request, and an async function would cost more than the read itself.
       return replica.linearizable(call.deadline).then(() => answers.answer(replica.machine.rangeOne(request)!));
     },
-    level: async (request, call) => {
+    children: async (request, call) => {
       checkLevel(request);
       if (!request.serializable) await replica.linearizable(call.deadline);
       return answers.answer(await answers.inSlices(replica.machine.startLevel(request, call.user), call));

@@ -46,7 +46,7 @@ export function leaseHandlers({
       return answers.answer({ ...result, keys });
     },
     leases: async (request, { deadline, user }) => {
-      if (request.by === "end" && request.after !== undefined) {
+      if (request.by === "expiry" && request.startAfter !== undefined) {
         throw malformedRequest("`after` needs the order by id");
       }
       // Only this member knows the caller, and only the leader knows the remaining TTLs.

@@ -3,8 +3,8 @@
 import { malformedRequest } from "../../base/errors.ts";
 import { EVERY_MEMBER } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { AlarmRequest, VitalsRequest } from "../../protocol/requests.ts";
-import type { HashKvResult, Response, VitalsResult } from "../../protocol/responses.ts";
+import type { AlarmRequest, StatsRequest } from "../../protocol/requests.ts";
+import type { HashKvResult, Response, StatsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Answers, Call, Handlers, ReadCall } from "./handlers.ts";
 import { READ_STEPS_PER_TURN } from "./read-scheduler.ts";
@@ -17,7 +17,7 @@ export interface MaintenanceOptions {
   readonly answers: Answers;
   readonly snapshots: SnapshotSessions;
   readonly memberStatus: MemberStatus;
-  readonly vitals: { own(request: VitalsRequest): VitalsResult; all(request: VitalsRequest): Promise<VitalsResult> };
+  readonly stats: { own(request: StatsRequest): StatsResult; all(request: StatsRequest): Promise<StatsResult> };
 }
 
 export function maintenanceHandlers({
@@ -26,8 +26,8 @@ export function maintenanceHandlers({
   answers,
   snapshots,
   memberStatus,
-  vitals,
-}: MaintenanceOptions): Pick<Handlers, "alarm" | "hashKv" | "snapshot" | "status" | "vitals"> {
+  stats,
+}: MaintenanceOptions): Pick<Handlers, "alarm" | "hashKv" | "snapshot" | "status" | "stats"> {
   return {
     alarm: async (request, call) => alarm(replica, answers, request, call),
     hashKv: async (request, call) => {
@@ -40,9 +40,9 @@ export function maintenanceHandlers({
       await new Promise<void>((resolve) => clock.defer(resolve));
       return answers.answer(memberStatus.statusResult());
     },
-    vitals: async (request) => {
+    stats: async (request) => {
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return answers.answerWithout(request.own === true ? vitals.own(request) : await vitals.all(request));
+      return answers.answerWithout(request.own === true ? stats.own(request) : await stats.all(request));
     },
   };
 }

@@ -36,7 +36,7 @@ interface SnapshotSession {
   readonly id: number;
   readonly state: StateSnapshot;
   readonly revision: number;
-  readonly aboutBytes: number;
+  readonly estimatedBytes: number;
   readonly pieces: AsyncIterator<Uint8Array, void, undefined>;
   readonly life: Timer;
   idle: Timer;
@@ -104,7 +104,7 @@ export class SnapshotSessions implements Part {
     try {
       const stored = await state.read(META_KEY);
       const meta = stored === undefined ? { revision: 1, compactRevision: -1 } : decodeMeta(stored);
-      const aboutBytes = Math.max(1, await replica.stateBytes());
+      const estimatedBytes = Math.max(1, await replica.stateBytes());
       // The member may have stopped in the meantime.
       if (this.#stopped) throw new StoreError("STOPPED");
       const head = {
@@ -123,7 +123,7 @@ export class SnapshotSessions implements Part {
         id,
         state,
         revision: meta.revision,
-        aboutBytes,
+        estimatedBytes,
         pieces: snapshotPieces(head, state)[Symbol.asyncIterator](),
         life: clock.after(this.#host.lifeMs ?? LIFE_MS, () => this.#close(session)),
         idle: this.#idle(id),
@@ -172,7 +172,7 @@ export class SnapshotSessions implements Part {
       session: session?.id ?? 0,
       bytes,
       isLast,
-      aboutBytes: session?.aboutBytes ?? 1,
+      estimatedBytes: session?.estimatedBytes ?? 1,
       version: VERSION,
     };
   }

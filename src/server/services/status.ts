@@ -100,7 +100,7 @@ export class MemberStatus implements Part {
       version: VERSION,
       dbSize: this.diskBytes,
       dbSizeInUse: usedBytes,
-      dbSizeQuota: this.#o.quota.quotaBytes,
+      dbSizeQuota: this.#o.quota.quotaBackendBytes,
       leader: status.leader,
       raftIndex: status.commit,
       raftTerm: status.term,

@@ -29,7 +29,7 @@ import { WatchIndex } from "./watcher-index.ts";
 
 export type { WatchCreate };
 
-/** etcd's WatchResponse without its header. The owner of the sink adds the header, with `revision`. */
+/** etcd's WireWatchResponse without its header. The owner of the sink adds the header, with `revision`. */
 export interface WatchMessage extends WatchUpdate {
   /** 0 if the watcher was canceled because of a compaction. */
   readonly revision: number;

@@ -110,7 +110,7 @@ export class WatchRights {
       // Every user may list the keys that it can read. So every user may watch them too.
       const request: Request =
         onlyReadable === true
-          ? { kind: "level", prefix: first, separator: EMPTY, after: EMPTY }
+          ? { kind: "children", prefix: first, separator: EMPTY, startAfter: EMPTY }
           : { kind: "range", key: first, rangeEnd };
       this.#user = this.#o.logins.admit(request, this.#identity);
       return undefined;

@@ -3,7 +3,7 @@ import { OK, type Verdict, violation } from "./verdict.ts";
 /** The period in which a holder believes that it holds the lock or the leadership. */
 export interface Tenure {
   readonly holder: string;
-  readonly token: number;
+  readonly fencingToken: number;
   readonly from: number;
   /** When the holder released the lock, or learned that it had lost it. */
   until: number;
@@ -19,18 +19,18 @@ export interface Tenure {
 }
 
 /** An attempted write, in a transaction that is guarded by the holder's fencing token. */
-export interface Effect {
+export interface FencedWrite {
   readonly id: string;
   readonly holder: string;
-  readonly token: number;
+  readonly fencingToken: number;
   /** "refused": the fencing token was stale. "rejected": another error, and nothing was written. */
-  outcome: "landed" | "refused" | "rejected" | "unknown";
+  outcome: "committed" | "refused" | "rejected" | "unknown";
 }
 
 /** A fenced write that was committed to the store. */
-export interface LandedEffect {
+export interface CommittedWrite {
   readonly revision: number;
-  readonly token: number;
+  readonly fencingToken: number;
   readonly id: string;
 }
 
@@ -44,9 +44,9 @@ export interface Pause {
 /** The history of one lock or election. */
 export interface Contention {
   readonly tenures: readonly Tenure[];
-  readonly effects: readonly Effect[];
+  readonly writes: readonly FencedWrite[];
   /** In revision order. */
-  readonly landed: readonly LandedEffect[];
+  readonly committed: readonly CommittedWrite[];
   readonly pauses: readonly Pause[];
   /** How late a holder may notice that it has lost its session, in milliseconds. Default 0, for virtual time. */
   readonly slackMs?: number;
@@ -66,12 +66,12 @@ export function checkFencing(contention: Contention): Readonly<Record<string, Ve
   };
 }
 
-function late({ landed }: Contention): Verdict {
-  let newest: LandedEffect | undefined;
+function late({ committed: landed }: Contention): Verdict {
+  let newest: CommittedWrite | undefined;
   for (const effect of landed) {
-    if (newest !== undefined && effect.token < newest.token) {
+    if (newest !== undefined && effect.fencingToken < newest.fencingToken) {
       return violation(
-        `effect ${effect.id} of token ${effect.token} landed at revision ${effect.revision}, after ${newest.id} of token ${newest.token}`,
+        `effect ${effect.id} of token ${effect.fencingToken} landed at revision ${effect.revision}, after ${newest.id} of token ${newest.fencingToken}`,
       );
     }
     newest = effect;
@@ -79,19 +79,20 @@ function late({ landed }: Contention): Verdict {
   return OK;
 }
 
-function answered({ effects, landed }: Contention): Verdict {
+function answered({ writes: effects, committed: landed }: Contention): Verdict {
   const times = new Map<string, number>();
   for (const { id } of landed) times.set(id, (times.get(id) ?? 0) + 1);
   const known = new Map(effects.map((effect) => [effect.id, effect]));
-  for (const { id, token, revision } of landed) {
+  for (const { id, fencingToken: token, revision } of landed) {
     const effect = known.get(id);
     if (effect === undefined) return violation(`revision ${revision} holds effect ${id}, which nobody asked for`);
-    if (effect.token !== token) return violation(`effect ${id} of token ${effect.token} landed with token ${token}`);
+    if (effect.fencingToken !== token)
+      return violation(`effect ${id} of token ${effect.fencingToken} landed with token ${token}`);
   }
   for (const { id, outcome } of effects) {
     const count = times.get(id) ?? 0;
     if (count > 1) return violation(`effect ${id} landed ${count} times`);
-    if (outcome === "landed" && count === 0) return violation(`effect ${id} was acknowledged, but did not land`);
+    if (outcome === "committed" && count === 0) return violation(`effect ${id} was acknowledged, but did not land`);
     if ((outcome === "refused" || outcome === "rejected") && count > 0)
       return violation(`effect ${id} was ${outcome}, but landed`);
   }
@@ -101,8 +102,8 @@ function answered({ effects, landed }: Contention): Verdict {
 function rising({ tenures }: Contention): Verdict {
   let last: Tenure | undefined;
   for (const tenure of inOrder(tenures)) {
-    const isAgain = last?.kept === true && tenure.holder === last.holder && tenure.token === last.token;
-    if (last !== undefined && tenure.token <= last.token && !isAgain) {
+    const isAgain = last?.kept === true && tenure.holder === last.holder && tenure.fencingToken === last.fencingToken;
+    if (last !== undefined && tenure.fencingToken <= last.fencingToken && !isAgain) {
       return violation(`${describe(tenure)} came after ${describe(last)}`);
     }
     last = tenure;
@@ -152,9 +153,9 @@ function overlaps(tenures: readonly Tenure[], end: (tenure: Tenure) => number): 
 }
 
 function inOrder(tenures: readonly Tenure[]): readonly Tenure[] {
-  return [...tenures].sort((a, b) => a.from - b.from || a.token - b.token);
+  return [...tenures].sort((a, b) => a.from - b.from || a.fencingToken - b.fencingToken);
 }
 
-function describe({ holder, token, from, until }: Tenure): string {
+function describe({ holder, fencingToken: token, from, until }: Tenure): string {
   return `${holder} (token ${token}, ${from.toFixed(1)} to ${until.toFixed(1)} ms)`;
 }

@@ -13,9 +13,9 @@ import { compare, op } from "../../../src/client/txn.ts";
 import type { Watch } from "../../../src/client/watch.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { Election, observeElection } from "../../../src/concurrency/election.ts";
-import { present } from "../../../src/concurrency/ephemeral-key.ts";
+import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { takeLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
@@ -126,7 +126,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
         for (const limit of [3, 1_000]) {
           const found: [string, number][] = [];
           for (let after = ""; ; ) {
-            const { entries, more } = await client.level(at + folder, { limit, after });
+            const { entries, more } = await client.children(at + folder, { limit, startAfter: after });
             found.push(...entries.map(({ key, count }): [string, number] => [decodeUtf8(key).slice(at.length), count]));
             if (!more) break;
             after = at + found.at(-1)![0];
@@ -262,7 +262,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     it("are listed with their time and keys, those that end first before the others", async () => {
       const [long, short] = [(await client.lease.grant(900)).id, (await client.lease.grant(600)).id];
       for (const key of ["a", "b"]) await client.put(at + key, "", { lease: short });
-      const { leases } = await client.lease.details({ by: "end" });
+      const { leases } = await client.lease.details({ by: "expiry" });
       const mine = leases.filter(({ id }) => id === long || id === short);
       expect(mine.map(({ id, grantedTtl, keys }) => [id, grantedTtl, keys])).toEqual([
         [short, 600, 2],
@@ -404,7 +404,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
           const mutex = new Mutex(mine, `${at}lock`);
           await mutex.lock();
           expect(++inside).toBe(1);
-          tokens.push(mutex.token!);
+          tokens.push(mutex.fencingToken!);
           await client
             .txn()
             .if(mutex.isOwner())
@@ -469,7 +469,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
 
     it("a registered key stays as it is while it is confirmed", async () => {
       const request = vi.spyOn(client, "request");
-      await using _ = await present(client, `${at}here`, "1", { ttl: 4 });
+      await using _ = await putEphemeral(client, `${at}here`, "1", { ttl: 4 });
       const read = async () => (await client.get(`${at}here`)).kvs[0]?.modRevision;
       const first = await read();
       const confirmations = () => request.mock.calls.filter(([, , priority]) => priority === "urgent").length;
@@ -479,7 +479,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     });
 
     it("a holder notices that its key is deleted", async () => {
-      await using lock = await takeLock(client, `${at}lock`, { ttl: 600 });
+      await using lock = await acquireLock(client, `${at}lock`, { ttl: 600 });
       const aborted = once(lock.signal, "abort");
       await client.delete(`${at}lock/`, { prefix: true });
       await aborted;

@@ -6,7 +6,7 @@ import { toByteString } from "../../../src/base/bytes.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { OfKind, RequestOp, Requests } from "../../../src/protocol/requests.ts";
 import type { OpResult, Response, ResultOf } from "../../../src/protocol/responses.ts";
-import type { WatchRequest, WatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 
 export type LeaseRequest = OfKind<
   Requests,
@@ -38,7 +38,7 @@ export interface EventAnswer {
   readonly prevKv: KvAnswer | undefined;
 }
 
-/** etcd's WatchResponse. */
+/** etcd's WireWatchResponse. */
 export interface WatchMessage {
   /** The header's. */
   readonly revision: number;
@@ -135,7 +135,7 @@ export interface TxnAnswer {
 
 export type OpAnswer = RangeAnswer | PutAnswer | DeleteRangeAnswer | TxnAnswer;
 
-export type LeaseAnswer =
+export type LeaseGrantResponse =
   | { readonly kind: "leaseGrant"; readonly id: string; readonly ttl: number }
   | { readonly kind: "leaseRevoke" }
   | { readonly kind: "leaseKeepAlive"; readonly id: string; readonly ttl: number }
@@ -148,7 +148,7 @@ export type LeaseAnswer =
     }
   | { readonly kind: "leaseList"; readonly leases: readonly string[] };
 
-export type ResultAnswer = OpAnswer | LeaseAnswer | { readonly kind: "compact" };
+export type ResultAnswer = OpAnswer | LeaseGrantResponse | { readonly kind: "compact" };
 
 export function answerOf({ header, result }: Response<ResultOf<CallRequest>>): Granted {
   return { kind: "granted", revision: header.revision, result: resultAnswer(result) };
@@ -188,7 +188,7 @@ function opAnswer(result: OpResult): OpAnswer {
   }
 }
 
-export function watchMessageOf(response: WatchResponse): WatchMessage {
+export function watchMessageOf(response: WireWatchResponse): WatchMessage {
   const { header, watchId, created, canceled, compactRevision, cancelReason, fragment } = response;
   return {
     revision: header.revision,

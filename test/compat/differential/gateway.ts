@@ -7,7 +7,7 @@ import type {
   DeleteRangeAnswer,
   EventAnswer,
   KvAnswer,
-  LeaseAnswer,
+  LeaseGrantResponse,
   OpAnswer,
   PutAnswer,
   RangeAnswer,
@@ -250,14 +250,14 @@ const OP_READERS = {
 
 const READERS = {
   ...OP_READERS,
-  leaseGrant(json: unknown): Read<LeaseAnswer> {
+  leaseGrant(json: unknown): Read<LeaseGrantResponse> {
     const { header, ID, TTL } = fieldsOf(json, "header", "ID", "TTL");
     return { revision: headerRevision(header), result: { kind: "leaseGrant", id: int64(ID), ttl: int(TTL) } };
   },
-  leaseRevoke(json: unknown): Read<LeaseAnswer> {
+  leaseRevoke(json: unknown): Read<LeaseGrantResponse> {
     return { revision: headerRevision(fieldsOf(json, "header").header), result: { kind: "leaseRevoke" } };
   },
-  leaseTimeToLive(json: unknown): Read<LeaseAnswer> {
+  leaseTimeToLive(json: unknown): Read<LeaseGrantResponse> {
     const { header, ID, TTL, grantedTTL, keys } = fieldsOf(json, "header", "ID", "TTL", "grantedTTL", "keys");
     return {
       revision: headerRevision(header),
@@ -270,7 +270,7 @@ const READERS = {
       },
     };
   },
-  leaseList(json: unknown): Read<LeaseAnswer> {
+  leaseList(json: unknown): Read<LeaseGrantResponse> {
     const { header, leases } = fieldsOf(json, "header", "leases");
     const ids = list(leases).map((each) => int64(fieldsOf(each, "ID").ID));
     return { revision: headerRevision(header), result: { kind: "leaseList", leases: ids } };

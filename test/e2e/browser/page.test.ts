@@ -5,7 +5,7 @@ import axe from "axe-core";
 import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { type Client, connect, type Node, op, takeLock } from "../../../src/index.ts";
+import { acquireLock, type Client, connect, type Node, op } from "../../../src/index.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
@@ -53,7 +53,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     let cluster: FilledCluster;
     let client: Client;
     const leaderNow = async () => {
-      const { member } = (await client.vitals()).members.find(({ now }) => now?.isLeader === 1)!;
+      const { member } = (await client.stats()).members.find(({ now }) => now?.isLeader === 1)!;
       return cluster.members.find(({ name }) => name === member.name)!;
     };
     /** For a page that asks only at once, because the time of its next question never comes. */
@@ -151,8 +151,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     test("it shows who has a lock, and who waits", async () => {
       const over = new AbortController();
       onTestFinished(() => over.abort());
-      await takeLock(client, "jobs/nightly");
-      takeLock(client, "jobs/nightly", { signal: over.signal }).catch(() => {});
+      await acquireLock(client, "jobs/nightly");
+      acquireLock(client, "jobs/nightly", { signal: over.signal }).catch(() => {});
       const page = await open(cluster.members[0]!, "locks");
       await page.getByRole("heading", { name: "jobs/nightly" }).waitFor();
       await page.getByRole("img", { name: "has it" }).waitFor();
@@ -178,8 +178,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
     test("what has changed since a time is found and put back", async () => {
       // The members take their first sample ten seconds after their start.
-      const samples = async () =>
-        (await client.vitals({ pastMs: 3_600_000 })).members.flatMap(({ samples }) => samples);
+      const samples = async () => (await client.stats({ pastMs: 3_600_000 })).members.flatMap(({ samples }) => samples);
       await expect.poll(samples, { timeout: 30_000, interval: 500 }).not.toEqual([]);
       await client.put("fees/card", "2 %");
       await client.put("fees/card", "20 %");
@@ -505,7 +504,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
   test("a user sees who it is and what it may read, and is offered only what it may do", async () => {
     const { node, client } = await member();
     for (const key of ["shop/price", "limits/price", "hidden"]) await client.put(key, "1");
-    await takeLock(client, "shop/lock");
+    await acquireLock(client, "shop/lock");
     for (const name of ["root", "amy"]) {
       await client.request({ kind: "userAdd", name, password: "secret" });
       if (name !== "root") await client.request({ kind: "roleAdd", name });
@@ -706,7 +705,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     for (const value of ["1", "2", "3"]) await client.put("shop/price", value);
     await client.put("shop/lost", "precious");
     await client.delete("shop/lost");
-    await takeLock(client, "jobs/nightly");
+    await acquireLock(client, "jobs/nightly");
     const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
     await ui.until(({ stdout }) => stdout.includes("\n"));
     const page = await open({ clientUrl: new URL(ui.stdout.trim()).origin }, "cluster");
@@ -775,7 +774,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const { node, client } = await member();
     await client.put("shop/config/checkout", '{"enabled":true,"apiKey":"sk"}');
     await client.put("shop/config/checkout", '{"enabled":false,"apiKey":"sk"}');
-    await takeLock(client, "jobs/nightly");
+    await acquireLock(client, "jobs/nightly");
     for (const [colorScheme, width] of LOOKS) {
       const page = await open(node, "cluster", { colorScheme, viewport: { width, height: 900 } });
       await page.evaluate(axe.source);

@@ -296,7 +296,7 @@ test("the environment counts, and a flag beats it", async () => {
 
 test("arguments that are not valid UTF-8 name no other key", async () => {
   const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
-  onTestFinished(() => node.close({ handOver: false }));
+  onTestFinished(() => node.close({ transferLeadership: false }));
   const client = node.client();
   const env = { QUORATE_ENDPOINTS: node.clientUrl! };
   await client.put("\ufffd", "1");
@@ -319,7 +319,7 @@ test("arguments that are not valid UTF-8 name no other key", async () => {
 
 test("a switch may be written with =true and =false, as for etcdctl", async () => {
   const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
-  onTestFinished(() => node.close({ handOver: false }));
+  onTestFinished(() => node.close({ transferLeadership: false }));
   const env = { QUORATE_ENDPOINTS: node.clientUrl! };
   await node.client().put("app/a", "--prefix=true");
   const get = async (...args: string[]) => (await quorate(["get", ...args], { env })).stdout;

@@ -112,10 +112,22 @@ describe("a bad field is named", () => {
       { members: [n1, { ...n2, peerUrl: n1.clientUrl }] },
       'field "members[1].peerUrl" repeats "members[0].clientUrl"',
     ],
-    ["a fraction", { members: [n1], heartbeatMs: 1.5 }, 'c.json: field "heartbeatMs" must be a whole number'],
-    ["a number as text", { members: [n1], heartbeatMs: "20" }, 'c.json: field "heartbeatMs" must be a number'],
+    [
+      "a fraction",
+      { members: [n1], heartbeatIntervalMs: 1.5 },
+      'c.json: field "heartbeatIntervalMs" must be a whole number',
+    ],
+    [
+      "a number as text",
+      { members: [n1], heartbeatIntervalMs: "20" },
+      'c.json: field "heartbeatIntervalMs" must be a number',
+    ],
     ["zero", { members: [n1], maxTxnOps: 0 }, 'c.json: field "maxTxnOps" must be at least 1'],
-    ["a quota as text", { members: [n1], quotaBytes: "2G" }, 'c.json: field "quotaBytes" must be a number'],
+    [
+      "a quota as text",
+      { members: [n1], quotaBackendBytes: "2G" },
+      'c.json: field "quotaBackendBytes" must be a number',
+    ],
     [
       "an unknown way to compact",
       { members: [n1], autoCompactionMode: "hourly" },
@@ -127,7 +139,11 @@ describe("a bad field is named", () => {
       'c.json: field "autoCompactionRetention" must be a number or text',
     ],
     ["an unknown level", { members: [n1], logLevel: "loud" }, 'c.json: field "logLevel" must be one of debug'],
-    ["a heartbeat below a tick", { members: [n1], heartbeatMs: 10 }, 'field "heartbeatMs" (10) must be at least 20'],
+    [
+      "a heartbeat below a tick",
+      { members: [n1], heartbeatIntervalMs: 10 },
+      'field "heartbeatIntervalMs" (10) must be at least 20',
+    ],
     [
       "too short an election",
       { members: [n1], electionTimeoutMs: 200 },
@@ -169,7 +185,7 @@ describe("flags before file before defaults", () => {
     token: "mine",
     dir: "store",
     members: [n1, { ...n2, dir: "elsewhere" }],
-    heartbeatMs: 50,
+    heartbeatIntervalMs: 50,
   };
   const config = "/etc/quorate/c.json";
 
@@ -189,14 +205,14 @@ describe("flags before file before defaults", () => {
     const cluster = resolveCluster({ config }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/etc/quorate/store/n1", "/etc/quorate/elsewhere"]);
     expect(cluster.token).toBe("mine");
-    expect(cluster.options).toEqual({ heartbeatMs: 50 });
+    expect(cluster.options).toEqual({ heartbeatIntervalMs: 50 });
   });
 
   test("a flag beats the file", () => {
-    const cluster = resolveCluster({ config, dir: "/flag", token: "flag", heartbeatMs: 40 }, file);
+    const cluster = resolveCluster({ config, dir: "/flag", token: "flag", heartbeatIntervalMs: 40 }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/flag/n1", "/flag/n2"]);
     expect(cluster.token).toBe("flag");
-    expect(cluster.options).toEqual({ heartbeatMs: 40 });
+    expect(cluster.options).toEqual({ heartbeatIntervalMs: 40 });
   });
 
   test("a number of nodes or a base port lays the addresses out anew and keeps the names", () => {
@@ -214,7 +230,7 @@ describe("flags before file before defaults", () => {
     const byCount: ClusterConfig = { ...file, autoCompactionMode: "revision" };
     expect(() => resolveCluster({ config }, byCount)).toThrow(/c.json: autoCompactionMode revision needs/);
     expect(resolveCluster({ config, autoCompactionRetention: "500" }, byCount).options).toEqual({
-      heartbeatMs: 50,
+      heartbeatIntervalMs: 50,
       autoCompactionMode: "revision",
       autoCompactionRetention: "500",
     });
@@ -230,15 +246,15 @@ describe("flags before file before defaults", () => {
         jwtIssuer: "login",
         allowedOrigins: ["http://a"],
         maxTxnOps: 9,
-        quotaBytes: -1,
+        quotaBackendBytes: -1,
         autoCompactionRetention: "10m",
       },
       file,
     );
     expect(cluster.options).toEqual({
-      heartbeatMs: 50,
+      heartbeatIntervalMs: 50,
       maxTxnOps: 9,
-      quotaBytes: -1,
+      quotaBackendBytes: -1,
       autoCompactionRetention: "10m",
     });
     expect(cluster).toMatchObject({ jwtAudience: "quorate", jwtIssuer: "login" });

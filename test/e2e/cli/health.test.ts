@@ -20,7 +20,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  for (const node of nodes) await node.close({ handOver: false });
+  for (const node of nodes) await node.close({ transferLeadership: false });
 });
 
 describe("quorate tree", () => {

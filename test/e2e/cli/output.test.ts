@@ -12,7 +12,7 @@ import {
   type ResponseOptions,
 } from "../../../src/cli/output.ts";
 import type { Finding } from "../../../src/health/checks.ts";
-import type { Figures, MemberVitals } from "../../../src/health/stats.ts";
+import type { MemberStats, Stats } from "../../../src/health/stats.ts";
 import type { KeyValue, Member, ResponseHeader } from "../../../src/protocol/key-value.ts";
 import type { AlarmResult, Result, StatusResult } from "../../../src/protocol/responses.ts";
 
@@ -486,8 +486,8 @@ describe("doctor", () => {
   });
 
   test("a cluster between two leaders is well, and the text names no leader", () => {
-    const now = { isLeader: 0, revision: 7 } as Figures;
-    const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberVitals);
+    const now = { isLeader: 0, revision: 7 } as Stats;
+    const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberStats);
     const text = formatFindings([], members, { format: "simple", hex: false });
     expect(text).toBe("all is well: 2 members, which elect a leader now, revision 7\n");
   });

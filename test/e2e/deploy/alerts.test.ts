@@ -49,7 +49,7 @@ const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], sc
       process: { diskBytes: 1e11, diskFreeBytes: 5e8 },
       certificateDays: 13,
       world: { syncMs: [120, 200], memoryBytes: 900_000 },
-      server: { quotaBytes: 1_000_000 },
+      server: { quotaBackendBytes: 1_000_000 },
       cause: ({ world }) => {
         world.host("n2").drift.jumpWall(-3_000);
         for (const other of ["n1", "n2"]) {
@@ -170,7 +170,7 @@ test.skipIf(!hasPromtool)("QuorateDescriptors and QuorateBusyLoop fire", () => {
     for (let i = 0; i < 100; i++) openSync("/dev/null");
     const metrics = new NodeMetrics();
     // The system answers a moment later.
-    while (metrics.process().openFiles === 0) await new Promise((resolve) => setTimeout(resolve));
+    while (metrics.process().openFds === 0) await new Promise((resolve) => setTimeout(resolve));
     for (let i = 0; i < 5; i++) {
       for (const until = performance.now() + 150; performance.now() < until; );
       await new Promise((resolve) => setTimeout(resolve));

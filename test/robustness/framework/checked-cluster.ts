@@ -1,6 +1,6 @@
 import type { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { type ClusterOptions, SimulatedCluster } from "../../../src/testing/cluster.ts";
-import type { Power, SimulatedWorld } from "../../../src/testing/world.ts";
+import type { CrashMode, SimulatedWorld } from "../../../src/testing/world.ts";
 import { HashAgreement } from "./checkers/hash-agreement.ts";
 import type { Role } from "./checkers/run-record.ts";
 import { Counters } from "./counters.ts";
@@ -43,7 +43,7 @@ export class CheckedCluster extends SimulatedCluster {
     super.start(name);
   }
 
-  override kill(name: string, power: Power): void {
+  override kill(name: string, power: CrashMode): void {
     const status = this.server(name)?.status();
     if (status?.role === "candidate" && !status.voteDurable) {
       this.counters.count("candidate crash before its vote is durable");

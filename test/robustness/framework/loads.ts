@@ -7,7 +7,7 @@ import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { type Clock, sleep, type Timer } from "../../../src/platform/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
-import { checkFencing, type Effect, unguardedOverlaps } from "../../../src/testing/checkers/fencing.ts";
+import { checkFencing, type FencedWrite, unguardedOverlaps } from "../../../src/testing/checkers/fencing.ts";
 import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
 import { FASTEST_CLOCK } from "../../../src/testing/nemesis.ts";
 import { checkExactlyOnce } from "./checkers/exactly-once.ts";
@@ -189,7 +189,13 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
     check: async () => {
       const { tenures, effects, pauses, observed, proclaimed } = workload;
       const landed = await landedEffects(scene.clients[0]!, kind);
-      const { "one holder at a time": alone, ...guarded } = checkFencing({ tenures, effects, landed, pauses, slackMs });
+      const { "one holder at a time": alone, ...guarded } = checkFencing({
+        tenures,
+        writes: effects,
+        committed: landed,
+        pauses,
+        slackMs,
+      });
       return {
         ...guarded,
         // If the leader's clock runs fast, a lease may end early. Then there are two holders, and only the guards of
@@ -202,11 +208,12 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
     },
     metrics: () => {
       const { tenures, effects, pauses } = workload;
-      const count = (outcome: Effect["outcome"]): number => effects.filter((each) => each.outcome === outcome).length;
+      const count = (outcome: FencedWrite["outcome"]): number =>
+        effects.filter((each) => each.outcome === outcome).length;
       return {
         turns: tenures.length,
         ...{ lost: tenures.filter(({ lost }) => lost).length, stops: pauses.length },
-        ...{ landed: count("landed"), refused: count("refused"), unknown: count("unknown") },
+        ...{ landed: count("committed"), refused: count("refused"), unknown: count("unknown") },
         unguardedOverlaps: unguardedOverlaps(tenures),
       };
     },

@@ -340,19 +340,19 @@ function allowed(
 /** Faults of real processes that the simulator knows no equal of. Append rows. */
 function customFaults(cluster: ProcessCluster): Readonly<Record<string, CustomFault>> {
   return {
-    "broken connections": async ({ random, lastingMs, begin, end, wait }) => {
+    "broken connections": async ({ random, durationMs, begin, end, wait }) => {
       begin("");
-      for (let left = lastingMs; left > 0; left -= 200) {
+      for (let left = durationMs; left > 0; left -= 200) {
         cluster.breakConnections(0.1 + 0.4 * random());
         await wait(200);
       }
       end("");
     },
-    "byte rate": async ({ random, lastingMs, begin, end, wait }) => {
+    "byte rate": async ({ random, durationMs, begin, end, wait }) => {
       const rate = Math.round(20_000 + random() * 200_000);
       begin(`${rate} bytes/s`);
       cluster.limitRate(rate);
-      await wait(lastingMs);
+      await wait(durationMs);
       cluster.limitRate(Infinity);
       end("");
     },

@@ -23,8 +23,8 @@ import type { Client } from "../../../src/client/client.ts";
 import { connect } from "../../../src/node/connect.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
-import type { FaultControls, LinkTrouble } from "../../../src/testing/nemesis.ts";
-import type { Power } from "../../../src/testing/world.ts";
+import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";
+import type { CrashMode } from "../../../src/testing/world.ts";
 import { HashAgreement } from "../framework/checkers/hash-agreement.ts";
 import type { Role } from "../framework/checkers/run-record.ts";
 import { Counters } from "../framework/counters.ts";
@@ -309,7 +309,7 @@ export class ProcessCluster implements FaultControls {
   }
 
   /** SIGKILL. What the kernel has it keeps: a power cut cannot be had this way. */
-  kill(name: string, _power: Power = "stays"): void {
+  kill(name: string, _power: CrashMode = "process"): void {
     const running = this.#processes.get(name);
     if (running === undefined) return;
     running.wanted = true;
@@ -330,17 +330,17 @@ export class ProcessCluster implements FaultControls {
     clearTimeout(late);
   }
 
-  cut(from: string, to: string): void {
+  partition(from: string, to: string): void {
     this.proxy.set(this.#key(from), this.#key(to), { held: true });
     this.#healthChanged();
   }
 
-  healCuts(): void {
+  heal(): void {
     for (const [a, b] of this.#ways()) this.proxy.set(a, b, { held: false });
     this.#healthChanged();
   }
 
-  trouble(trouble: Partial<LinkTrouble> | undefined): void {
+  setLinkFaults(trouble: Partial<LinkFaults> | undefined): void {
     for (const [a, b] of this.#ways()) this.proxy.set(a, b, { delayMs: trouble?.delayMs ?? 0 });
     this.#healthChanged();
   }
@@ -396,7 +396,7 @@ export class ProcessCluster implements FaultControls {
     void this.#compact().catch(() => {}); // refused under faults, or somebody else was faster
   }
 
-  damage(name: string): string {
+  corruptDisk(name: string): string {
     if (this.#damagedName !== undefined || this.#changesUnderWay > 0) return "not while another is replaced";
     if (!this.#names.includes(name)) return "gone";
     this.#damagedName = name;
@@ -422,13 +422,13 @@ export class ProcessCluster implements FaultControls {
     });
   }
 
-  async visit(stayMs: number): Promise<void> {
+  async addTemporaryMember(durationMs: number): Promise<void> {
     if (this.#damagedName !== undefined) return;
     await this.#change(undefined, async () => {
       this.#generations += 1;
       const name = `guest-${this.#generations}`;
       await this.#add(name, true);
-      await this.#pause(stayMs);
+      await this.#pause(durationMs);
       await this.#remove(name);
       this.kill(name);
     });

@@ -103,7 +103,7 @@ async function run(
     states.push(`${applied} ${stateHash} ${result.kind === "hashKv" ? result.hash : ""}`);
   }
   for (const client of clients) await client.close();
-  for (const each of cluster.names) cluster.kill(each, "stays");
+  for (const each of cluster.names) cluster.kill(each, "process");
   expect(cluster.failures).toEqual([]);
   return { told: [...told, ...events], states };
 }

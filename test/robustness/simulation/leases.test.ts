@@ -74,23 +74,26 @@ describe("a lease that nobody keeps alive", () => {
     }
   });
 
-  test.each(["stays", "cut"] as const)("outlives a restart of all (power %s), and then ends", async (power) => {
-    const story = new Leases(power === "cut" ? 202 : 203);
-    await story.leader();
-    const client = await story.client();
-    const { at } = await story.granted(client, 4);
-    await story.world.runFor(2_000);
-    for (const name of story.cluster.names) story.cluster.kill(name, power);
-    // For longer than the TTL: time during which nobody could have renewed it.
-    await story.world.runFor(10_000);
-    for (const name of story.cluster.names) story.cluster.start(name);
-    await story.leader();
-    const back = story.now;
-    expect(await story.settle(client.get("a"))).toMatchObject({ count: 1 });
-    const gone = await story.goneAt("a", 30_000);
-    expect(gone).toBeGreaterThanOrEqual(at + 4_000);
-    expect(gone).toBeLessThanOrEqual(back + ELECTION_MS + 4_000 + 2_000);
-  });
+  test.each(["process", "power loss"] as const)(
+    "outlives a restart of all (power %s), and then ends",
+    async (power) => {
+      const story = new Leases(power === "power loss" ? 202 : 203);
+      await story.leader();
+      const client = await story.client();
+      const { at } = await story.granted(client, 4);
+      await story.world.runFor(2_000);
+      for (const name of story.cluster.names) story.cluster.kill(name, power);
+      // For longer than the TTL: time during which nobody could have renewed it.
+      await story.world.runFor(10_000);
+      for (const name of story.cluster.names) story.cluster.start(name);
+      await story.leader();
+      const back = story.now;
+      expect(await story.settle(client.get("a"))).toMatchObject({ count: 1 });
+      const gone = await story.goneAt("a", 30_000);
+      expect(gone).toBeGreaterThanOrEqual(at + 4_000);
+      expect(gone).toBeLessThanOrEqual(back + ELECTION_MS + 4_000 + 2_000);
+    },
+  );
 });
 
 describe("keep-alive", () => {
@@ -195,7 +198,7 @@ describe("keep-alive", () => {
     const server = story.cluster.server(leader)!;
     const renewal = server.handle({ kind: "leaseKeepAlive", id }, { timeoutMs: 3_000 });
     expect(await story.settle(failure(renewal))).toMatchObject({ outcome: "rejected" });
-    story.cluster.healCuts();
+    story.cluster.heal();
   });
 });
 
@@ -208,7 +211,7 @@ describe("a change of leaders", () => {
       const { id } = await story.granted(client, 4);
       await story.world.runFor(3_000);
       const { deadline } = await story.settle(client.lease.keepAliveOnce(id));
-      story.cluster.kill(leader, "cut");
+      story.cluster.kill(leader, "power loss");
       const gone = await story.goneAt("a", 30_000);
       expect(gone).toBeGreaterThanOrEqual(deadline);
       expect(gone).toBeLessThanOrEqual(deadline + 4_000 + ELECTION_MS + 2_000);
@@ -277,7 +280,7 @@ describe("a change of leaders", () => {
     for (let round = 0; round < 3; round++) {
       await story.world.runFor(5_000);
       const leader = await story.leader();
-      story.cluster.kill(leader, "stays");
+      story.cluster.kill(leader, "process");
       await story.world.runFor(3_000);
       story.cluster.start(leader);
       await story.leader();
@@ -287,7 +290,7 @@ describe("a change of leaders", () => {
     expect(ttl).toBeLessThan(13);
     // A renewal clears what was committed: the next leader gives it its whole TTL.
     const { deadline } = await story.settle(client.lease.keepAliveOnce(id));
-    story.cluster.kill(await story.leader(), "stays");
+    story.cluster.kill(await story.leader(), "process");
     await story.world.runFor(4_000);
     const left = await story.settle(client.lease.timeToLive(id));
     expect(story.now + left.ttl * 1_000 + 1_000).toBeGreaterThanOrEqual(deadline);
@@ -353,14 +356,14 @@ describe("a thousand leases through ten changes of leaders", () => {
       const old = await story.leader();
       const before = changes;
       const down = ["killed", "cut off", "paused"][round % 3];
-      if (down === "killed") cluster.kill(old, random() < 0.5 ? "cut" : "stays");
+      if (down === "killed") cluster.kill(old, random() < 0.5 ? "power loss" : "process");
       else if (down === "paused") cluster.pause(old, true);
       else story.isolate(old);
       expect(await world.until(() => changes > before, 20_000), `${down} in round ${round}`).toBe(true);
       await world.runFor(random() * 3_000);
       if (down === "killed") cluster.start(old);
       else if (down === "paused") cluster.pause(old, false);
-      else cluster.healCuts();
+      else cluster.heal();
       await world.runFor(1_000 + random() * 2_000);
     }
     await story.leader();

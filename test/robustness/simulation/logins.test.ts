@@ -67,7 +67,7 @@ describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protoco
     const renewals = first.lease.keepAlive(id);
     await world.settle(renewals.next());
 
-    cluster.kill("n1", "stays");
+    cluster.kill("n1", "process");
     await world.runFor(100);
     cluster.start("n1");
     const patient = { timeoutMs: 30_000 };
@@ -84,7 +84,7 @@ describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protoco
     const scene = await new Scene(3, protocol).ready();
     await scene.users(["root"]);
     const { cluster } = scene;
-    cluster.kill(cluster.names.find((name) => name !== cluster.leader)!, "stays");
+    cluster.kill(cluster.names.find((name) => name !== cluster.leader)!, "process");
     const { error, afterMs } = await scene.failure((await scene.client("root", "wrong")).get("a"));
     expect(error).toMatchObject({ code: "UNAUTHENTICATED", outcome: "rejected" });
     expect(afterMs).toBeLessThan(1_000);
@@ -96,7 +96,7 @@ test("a client that cannot log in because most members are gone says so", async 
   const { cluster } = scene;
   const client = await scene.client("ann");
   // Users are off. Only a majority can say whether that is still true.
-  for (const name of ["n2", "n3"]) cluster.kill(name, "stays");
+  for (const name of ["n2", "n3"]) cluster.kill(name, "process");
   const { error, afterMs } = await scene.failure(client.put("a", "1", { timeoutMs: 8_000 }));
   expect(error).toMatchObject({ outcome: "rejected", details: { missingMembers: expect.stringContaining("n2") } });
   expect(error.message).toContain("1 of 3 members answers");

@@ -5,7 +5,7 @@ import { Story } from "../../support/story.ts";
 
 const KEYS = 15;
 const SIZES = [10, 1_023, 1_024, 3_000, 9_000, 40_000];
-const POWERS = ["stays", "cut", "torn"] as const;
+const POWERS = ["process", "power loss", "torn write"] as const;
 
 const textOf = (n: number): string => `${n}:`.padEnd(SIZES[n % SIZES.length]!, String.fromCharCode(97 + (n % 26)));
 

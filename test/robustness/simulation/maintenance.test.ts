@@ -67,7 +67,7 @@ class Maintenance extends Story {
     await this.fill();
     await this.settle(this.compact());
     await this.world.runFor(100);
-    this.cluster.kill(name, "stays");
+    this.cluster.kill(name, "process");
     await this.fill();
     await this.world.runFor(3_000);
     return name;

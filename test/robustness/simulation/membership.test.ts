@@ -66,13 +66,13 @@ describe("memberRemove", () => {
     const { world, cluster, leader } = await started(203);
     const name = cluster.names.find((each) => each !== leader)!;
     const id: MemberId = cluster.server(name)!.id;
-    cluster.kill(name, "cut");
+    cluster.kill(name, "power loss");
     await world.settle(cluster.server(leader)!.handle({ kind: "memberRemove", id }, call));
     cluster.start(name);
     expect(await world.until(() => cluster.server(name) !== undefined, 10_000)).toBe(true);
     expect(await ending(world, cluster.server(name)!)).toBe("MEMBER_REMOVED");
     // With an empty disk it cannot even begin.
-    cluster.kill(name, "cut");
+    cluster.kill(name, "power loss");
     world.host(name).replaceDisk();
     cluster.failures.length = 0;
     cluster.start(name);
@@ -104,10 +104,10 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
     const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
     expect(await world.until(gone(goes), 5_000)).toBe(true);
-    cluster.cut(leader, stays);
-    cluster.cut(stays, leader);
+    cluster.partition(leader, stays);
+    cluster.partition(stays, leader);
     await world.runFor(seconds * 1_000);
-    cluster.healCuts();
+    cluster.heal();
     await world.settle(removing);
     await alone(world, cluster, stays, goes);
   });
@@ -119,7 +119,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     const goes = cluster.server(goesName)!;
     const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
     expect(await world.until(gone(goes), 5_000)).toBe(true);
-    cluster.kill(stays, "cut");
+    cluster.kill(stays, "power loss");
     await world.runFor(10_000);
     cluster.start(stays);
     await world.settle(removing);
@@ -132,7 +132,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     await world.settle(goes.handle(put, call));
     const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
     expect(await world.until(gone(goes), 5_000)).toBe(true);
-    cluster.kill(stays, "cut");
+    cluster.kill(stays, "power loss");
     await world.runFor(60_000);
     await world.settle(removing);
     const refused = (server: Server) =>
@@ -144,7 +144,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
       );
     expect(await refused(goes)).toMatch(/was removed from the cluster; it stays until .*: leave it running$/);
     // Also when it was restarted meanwhile: what it waits for is in its log.
-    cluster.kill(leader, "cut");
+    cluster.kill(leader, "power loss");
     cluster.start(leader);
     expect(await world.until(() => cluster.server(leader) !== undefined, 10_000)).toBe(true);
     await world.runFor(60_000);
@@ -171,7 +171,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
       const { disk } = world.host(stays);
       disk.stall(true);
       await world.runFor(5_000);
-      cluster.kill(stays, "cut");
+      cluster.kill(stays, "power loss");
       disk.stall(false);
       cluster.start(stays);
       await world.settle(removing);
@@ -195,14 +195,14 @@ test("a member that was added and removed before its first start is told so when
 test("the only founder of a cluster that has grown loses its data: no client takes its new cluster for the old one", async () => {
   const { world, cluster } = await started(212, 1);
   const client = await cluster.client("client");
-  void cluster.visit(Infinity);
+  void cluster.addTemporaryMember(Infinity);
   const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
   expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
   await world.settle(client.put("a", "1"));
-  cluster.kill("n1", "stays");
+  cluster.kill("n1", "process");
   world.host("n1").replaceDisk();
   // Otherwise n1 stops as soon as the other member dials it.
-  cluster.kill(cluster.names[1]!, "stays");
+  cluster.kill(cluster.names[1]!, "process");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1")?.status().role === "leader", 30_000)).toBe(true);
   const error = await world.settle(
@@ -223,13 +223,13 @@ describe("a member that never ran starts although another one is lost", () => {
     const [lost, old] = cluster.names.filter((name) => name !== leader);
     if (replaces) {
       const { id } = cluster.server(old!)!;
-      cluster.kill(old!, "cut");
+      cluster.kill(old!, "power loss");
       await world.settle(server.handle({ kind: "memberRemove", id }, call));
     }
     const name = replaces ? old! : "n4";
     const peerUrl = `ws://${name}:7401`;
     const { result } = await world.settle(server.handle({ kind: "memberAdd", peerUrls: [peerUrl] }, call));
-    cluster.kill(lost!, "cut");
+    cluster.kill(lost!, "power loss");
     world.host(name).replaceDisk();
     const start = async (bootstrap: ServerOptions["bootstrap"]): Promise<void> => {
       await world.settle(Server.open(world.host(name).boot(), { name, bootstrap, listenPeerUrl: peerUrl }));
@@ -247,7 +247,7 @@ describe("a member that never ran starts although another one is lost", () => {
   test("and it has the list of the founders, because it replaces one", async () => {
     const { start } = await withOneLost(217, true);
     const members = ["n1", "n2", "n3"].map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
-    await start({ kind: "static", token: "simulation", members, skipWaitForPeers: true });
+    await start({ kind: "static", clusterToken: "simulation", members, skipWaitForPeers: true });
   });
 });
 
@@ -255,7 +255,7 @@ test("a client follows the members that have moved away from the addresses with 
   const { world, cluster } = await started(218, 1);
   const client = await cluster.client("client");
   await world.settle(client.put("a", "1"));
-  void cluster.visit(Infinity);
+  void cluster.addTemporaryMember(Infinity);
   const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
   expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
   // The client asks once a minute.
@@ -289,7 +289,7 @@ describe("memberUpdate", () => {
     await world.settle(cluster.server(leader)!.handle({ kind: "memberUpdate", id, peerUrls }, call));
     // Until that is in the state on disk, too.
     await world.runFor(60_000);
-    for (const name of cluster.names) cluster.kill(name, "stays");
+    for (const name of cluster.names) cluster.kill(name, "process");
     const { network, ...host } = world.host(leader).boot();
     const dialled: string[] = [];
     const noting: Network = {
@@ -309,7 +309,7 @@ describe("memberUpdate", () => {
         { ...host, network: noting },
         {
           name: leader,
-          bootstrap: { kind: "static", token: "simulation", members },
+          bootstrap: { kind: "static", clusterToken: "simulation", members },
           listenPeerUrl: `ws://${leader}:7401`,
         },
       ),

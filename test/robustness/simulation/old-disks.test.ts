@@ -19,7 +19,7 @@ class OldDisks extends Story {
   async goBack(names: readonly string[]): Promise<void> {
     const back = names.map((name) => this.world.host(name).disk.remember());
     await this.put("new");
-    for (const name of names) this.cluster.kill(name, "cut");
+    for (const name of names) this.cluster.kill(name, "power loss");
     for (const putBack of back) putBack();
   }
 
@@ -39,7 +39,7 @@ test("a member with an old copy of its data stops, and its error has the way bac
     cluster.start(old!);
     expect(await world.until(() => cluster.failures.length > 0, 10_000)).toBe(true);
     expect(story.errors).toMatch(new RegExp(`${old} stopped: WAL_CORRUPT.* old copy.*quorate member replace ${old}`));
-    cluster.kill(old!, "stays");
+    cluster.kill(old!, "process");
   }
 });
 
@@ -51,20 +51,20 @@ test("a member of another cluster with the same settings does not take part", as
   await story.ready();
   for (let i = 0; i < 3; i++) await story.put("test");
   const ofTest = world.host("n3").disk.remember();
-  for (const name of cluster.names) cluster.kill(name, "cut");
+  for (const name of cluster.names) cluster.kill(name, "power loss");
   for (const clear of empty) clear();
   for (const name of cluster.names) cluster.start(name);
   await story.ready();
   await story.put("production");
 
-  cluster.kill("n3", "cut");
+  cluster.kill("n3", "power loss");
   ofTest();
   cluster.start("n3");
   await world.runFor(5_000);
   expect(cluster.server("n3")!.status()).toMatchObject({ leader: undefined });
   // The two members of production still need each other.
   const [stays, goes] = ["n1", "n2"];
-  cluster.kill(goes!, "stays");
+  cluster.kill(goes!, "process");
   await world.runFor(5_000);
   expect(cluster.leader).toBeUndefined();
   cluster.start(goes!);
@@ -82,7 +82,7 @@ test("a majority goes back to old data: the member that still has the new data k
   const others = cluster.names.filter((name) => name !== newest);
   await story.goBack(others);
   const { applied } = cluster.server(newest)!.status();
-  cluster.kill(newest, "stays");
+  cluster.kill(newest, "process");
   for (const name of others) cluster.start(name);
   expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
   await world.runFor(2_000);
@@ -92,10 +92,10 @@ test("a majority goes back to old data: the member that still has the new data k
     expect(story.errors).toMatch(
       /DATA_DIR_MISMATCH.* has writes that the other members have lost.*Keep this directory/,
     );
-    cluster.kill(newest, "stays");
+    cluster.kill(newest, "process");
   }
   // Without the others, the member still has everything.
-  for (const name of others) cluster.kill(name, "stays");
+  for (const name of others) cluster.kill(name, "process");
   cluster.start(newest);
   expect(await world.until(() => cluster.server(newest) !== undefined, 10_000)).toBe(true);
   expect(cluster.server(newest)!.status().applied).toBe(applied);
@@ -107,7 +107,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
   await story.put("old");
   const stays = story.followers[0]!;
   const others = cluster.names.filter((name) => name !== stays);
-  for (const name of cluster.names) cluster.kill(name, "stays");
+  for (const name of cluster.names) cluster.kill(name, "process");
   const back = others.map((name) => world.host(name).disk.remember());
   const begin = async (names: readonly string[], value: string): Promise<void> => {
     for (const name of names) cluster.start(name);
@@ -115,7 +115,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
     await story.put(value);
   };
   await begin(cluster.names, "upgraded");
-  for (const name of cluster.names) cluster.kill(name, "stays");
+  for (const name of cluster.names) cluster.kill(name, "process");
   for (const putBack of back) putBack();
   await begin(others, "rolled back");
   await story.put("since then");
@@ -123,15 +123,15 @@ test("a majority goes back to old data, and elects the same terms again: a membe
   await world.runFor(5_000);
 
   const { result } = await story.settle(
-    cluster.server(cluster.leader!)!.handle({ kind: "vitals" }, { timeoutMs: 5_000 }),
+    cluster.server(cluster.leader!)!.handle({ kind: "stats" }, { timeoutMs: 5_000 }),
   );
-  const found = result.kind === "vitals" ? findings(named(result)) : [];
+  const found = result.kind === "stats" ? findings(named(result)) : [];
   expect(found).toMatchObject([{ id: "Differs", member: stays, command: `quorate member replace ${stays}` }]);
   expect(await world.until(() => cluster.failures.length > 0, 70_000)).toBe(true);
   const differs = new RegExp(`^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* other data than most members`);
   expect(story.errors).toMatch(differs);
   // Its service manager starts it again. It must not answer a single read.
-  cluster.kill(stays, "stays");
+  cluster.kill(stays, "process");
   cluster.start(stays);
   expect(await world.until(() => cluster.failures.length > 0 || cluster.server(stays) !== undefined, 10_000)).toBe(
     true,

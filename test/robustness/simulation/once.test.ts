@@ -126,7 +126,7 @@ describe("one write at several members", () => {
     const leader = await story.leader();
     const [late] = story.followers as [string];
     const client = await story.register(leader);
-    cluster.kill(late, "cut");
+    cluster.kill(late, "power loss");
     const told = await story.settle(story.put(leader, "1", of(client)));
     // Until the leader counts it out: for a follower that it hears of it keeps the log.
     await world.runFor(3_000);
@@ -150,7 +150,7 @@ describe("one write at several members", () => {
       const client = await story.register(leader);
       const told = await story.settle(story.put(leader, "1", of(client)));
       await world.runFor(500);
-      for (const name of cluster.names) cluster.kill(name, "cut");
+      for (const name of cluster.names) cluster.kill(name, "power loss");
       for (const name of cluster.names) cluster.start(name);
       const next = await story.leader();
       expect(await story.settle(story.put(next, "1", of(client)))).toBe(told);
@@ -167,15 +167,15 @@ describe("one write at several members", () => {
     const old = await story.leader();
     const client = await story.register(old);
     for (const other of story.followers) {
-      cluster.cut(old, other);
-      cluster.cut(other, old);
+      cluster.partition(old, other);
+      cluster.partition(other, old);
     }
     const first = story.put(old, "1", of(client)).then(String, (error: StoreError) => error.outcome);
     const elected = (): string | undefined =>
       cluster.names.find((name) => name !== old && cluster.server(name)?.status().role === "leader");
     expect(await world.until(() => elected() !== undefined, 30_000)).toBe(true);
     const told = await story.settle(story.put(elected()!, "1", of(client)));
-    cluster.healCuts();
+    cluster.heal();
     // Of its own attempt the old leader may say what it likes, but not that it is another write's.
     expect([String(told), "rejected", "unknown"]).toContain(await story.settle(first));
     expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
@@ -189,7 +189,7 @@ test("after all members lost their data: an old client's writes do not reach the
   await story.leader();
   const old = await story.client();
   await story.settle(old.put("a", "1"));
-  for (const name of cluster.names) cluster.kill(name, "stays");
+  for (const name of cluster.names) cluster.kill(name, "process");
   for (const name of cluster.names) world.host(name).replaceDisk();
   for (const name of cluster.names) cluster.start(name);
   await story.leader();
@@ -235,7 +235,7 @@ describe("registrations expire", () => {
       await world.runFor(IDLE_MS / 5);
       if (i !== 4) continue;
       // Before the silent one's time is up: with the next leader it begins again.
-      cluster.kill(leader, "stays");
+      cluster.kill(leader, "process");
       expect(await world.until(() => cluster.leader !== undefined && cluster.leader !== leader, 30_000)).toBe(true);
       cluster.start(leader);
       await story.leader();

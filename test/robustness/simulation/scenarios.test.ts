@@ -44,7 +44,7 @@ describe("scenarios", () => {
     await failure(story.get(old, "a"));
     expect(await story.get(old, "a", true)).toBe("1");
     expect(await story.get(next, "a")).toBe("2");
-    cluster.healCuts();
+    cluster.heal();
     await world.runFor(5_000);
     expect(await story.get(old, "a")).toBe("2");
   });
@@ -72,9 +72,9 @@ describe("scenarios", () => {
     const request = { kind: "put", key: encodeUtf8("k"), value: encodeUtf8("v") } as const;
     const write = story.server(slow).handle(request, { timeoutMs: 20_000 });
     await world.runFor(900);
-    for (const name of cluster.names) if (name !== slow) cluster.cut(slow, name);
+    for (const name of cluster.names) if (name !== slow) cluster.partition(slow, name);
     await world.runFor(200);
-    cluster.healCuts();
+    cluster.heal();
     expect(cluster.leader).toBe(slow);
     expect(await world.until(() => ![slow, undefined].includes(cluster.leader), 5_000)).toBe(true);
     cluster.stallDisk(slow, false);
@@ -104,7 +104,7 @@ describe("scenarios", () => {
     for (let round = 0; round < 5; round++) {
       const leader = await story.leader();
       for (let i = 0; i < 10; i++) await story.put(leader, `k${i}`, `${round}-${i}`);
-      for (const name of cluster.names) cluster.kill(name, "cut");
+      for (const name of cluster.names) cluster.kill(name, "power loss");
       await world.runFor(500);
       for (const name of cluster.names) cluster.start(name);
       const again = await story.leader();
@@ -117,7 +117,7 @@ describe("scenarios", () => {
     const { cluster, world } = story;
     const leader = await story.leader();
     const away = cluster.names.find((name) => name !== leader)!;
-    cluster.kill(away, "cut");
+    cluster.kill(away, "power loss");
     for (let i = 0; i < 200; i++) await story.put(leader, `k${i % 20}`, `${i}`);
     await world.runFor(3_000);
     const first = story.server(leader).status().firstIndex;
@@ -133,11 +133,11 @@ describe("scenarios", () => {
     const { cluster, world } = story;
     const first = await story.leader();
     const away = cluster.names.find((name) => name !== first)!;
-    cluster.kill(away, "stays");
+    cluster.kill(away, "process");
     for (let i = 0; i < 200; i++) await story.put(first, `k${i % 20}`, `${i}`);
     cluster.start(away);
     await world.runFor(200);
-    cluster.kill(first, "stays");
+    cluster.kill(first, "process");
     expect(await world.until(() => ![undefined, first].includes(cluster.leader), 3_000)).toBe(true);
     const second = cluster.leader!;
     await story.put(second, "k0", "after");
@@ -156,7 +156,7 @@ describe("scenarios", () => {
     const old = await story.leader();
     await story.put(old, "a", "1");
     const others = cluster.names.filter((name) => name !== old);
-    cluster.kill(old, "stays");
+    cluster.kill(old, "process");
     const diedAt = world.clock.now();
     // Both have seen its connection end when their loops stand still, and both ask for votes when they go on.
     await world.runFor(10);
@@ -172,11 +172,11 @@ describe("scenarios", () => {
     const { cluster, world } = story;
     const old = await story.leader();
     await story.put(old, "a", "1");
-    cluster.kill(cluster.names.filter((name) => name !== old)[which]!, "stays");
+    cluster.kill(cluster.names.filter((name) => name !== old)[which]!, "process");
     await world.runFor(10);
     const beganAt = world.clock.now();
     await world.settle(story.server(old).close());
-    cluster.kill(old, "stays");
+    cluster.kill(old, "process");
     expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
     expect(world.clock.now() - beganAt).toBeLessThan(200);
   });
@@ -219,7 +219,7 @@ describe("scenarios", () => {
     const { cluster, world } = story;
     const leader = await story.leader();
     const away = cluster.names.find((name) => name !== leader)!;
-    cluster.kill(away, "stays");
+    cluster.kill(away, "process");
     const load = writers(story, 100);
     await world.runFor(2_000);
     // Each chunk's acknowledgement takes a while, so that the log moves on far beyond the window meanwhile.
@@ -244,7 +244,7 @@ describe("scenarios", () => {
     const { cluster, world } = story;
     const leader = await story.leader();
     const away = cluster.names.find((name) => name !== leader)!;
-    cluster.kill(away, "cut");
+    cluster.kill(away, "power loss");
     const load = writers(story, 3);
     await world.runFor(2_000);
     let installed = 0;
@@ -252,7 +252,7 @@ describe("scenarios", () => {
       cluster.start(away);
       await world.runFor(cutAfterMs);
       installed += cluster.server(away)?.measured().status.snapshotsInstalled ?? 0;
-      cluster.kill(away, "cut");
+      cluster.kill(away, "power loss");
       await world.runFor(200);
     }
     // Both sides of the switch were hit: cuts before it, and after it.
@@ -275,7 +275,7 @@ describe("scenarios", () => {
     await story.put(leader, "a", "1");
     await world.runFor(2_000);
     for (const peers of [cluster.names.filter((name) => name !== "n1"), ["n3", "n2"]]) {
-      for (const name of cluster.names) cluster.kill(name, "cut");
+      for (const name of cluster.names) cluster.kill(name, "power loss");
       world.host("n1").replaceDisk();
       cluster.failures.length = 0;
       const running = peers.slice(0, up);
@@ -300,13 +300,13 @@ describe("scenarios", () => {
     const story = new Scenario(110);
     const { cluster, world } = story;
     await story.put(await story.leader(), "a", "1");
-    void cluster.visit(Infinity);
+    void cluster.addTemporaryMember(Infinity);
     const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 4;
     expect(await world.until(() => cluster.names.length === 4 && cluster.names.every(isVoter), 60_000)).toBe(true);
     const founders = cluster.names.slice(0, 3);
     const [guest] = cluster.names.slice(3);
     for (const name of founders) {
-      cluster.kill(name, "cut");
+      cluster.kill(name, "power loss");
       world.host(name).replaceDisk();
     }
     await world.runFor(2_000);

@@ -14,10 +14,10 @@ class Grown extends Story {
   /** Adds a second voter, and kills the first member. */
   async growAndKill(): Promise<void> {
     const { cluster, world } = this;
-    void cluster.visit(Infinity);
+    void cluster.addTemporaryMember(Infinity);
     const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
     expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
-    cluster.kill("n1", "stays");
+    cluster.kill("n1", "process");
   }
 
   /** Starts the first member, and returns the error with which it stops. */
@@ -25,7 +25,7 @@ class Grown extends Story {
     const { cluster, world } = this;
     cluster.start("n1");
     expect(await world.until(() => cluster.failures.length > 0, 8_000)).toBe(true);
-    cluster.kill("n1", "stays");
+    cluster.kill("n1", "process");
     return cluster.failures.splice(0).join();
   }
 
@@ -62,11 +62,11 @@ test("when it is restarted, it serves no client until nobody dials it any more",
   world.host("n1").replaceDisk();
   await story.stops();
   for (let start = 0; start < 3; start++) expect(await story.stops()).toMatch(/^n1 did not open: CLUSTER_MISMATCH/);
-  cluster.kill(cluster.names[1]!, "stays");
+  cluster.kill(cluster.names[1]!, "process");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1") !== undefined, 20_000)).toBe(true);
   // The next start does not wait.
-  cluster.kill("n1", "stays");
+  cluster.kill("n1", "process");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1") !== undefined, 1_000)).toBe(true);
 });
@@ -82,7 +82,7 @@ test.each([undefined, "another secret"])("a peer without its secret cannot stop 
 test("a new member that lists a lone member by mistake does not stop it", async () => {
   const { cluster, world } = await new Grown(5).ready();
   const members = ["n1", "n2"].map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
-  const bootstrap = { kind: "static", token: "simulation", members } as const;
+  const bootstrap = { kind: "static", clusterToken: "simulation", members } as const;
   const opening = Server.open(world.host("n2").boot(), { name: "n2", bootstrap, listenPeerUrl: "ws://n2:7401" });
   await expect(world.settle(opening)).rejects.toMatchObject({ code: "BAD_CONFIG" });
   expect(cluster.server("n1")!.isRunning).toBe(true);
@@ -92,7 +92,7 @@ test("a member of a cluster of two does not stop when another cluster dials it",
   const story = await new Grown(6).ready();
   await story.growAndKill();
   const members = ["n1", "n9"].map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
-  const bootstrap = { kind: "static", token: "other", members } as const;
+  const bootstrap = { kind: "static", clusterToken: "other", members } as const;
   const second = Server.open(story.world.host("n9").boot(), { name: "n9", bootstrap, listenPeerUrl: "ws://n9:7401" });
   const server = await story.openInstead({ bootstrap });
   await story.world.runFor(10_000);

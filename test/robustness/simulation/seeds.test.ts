@@ -121,7 +121,7 @@ describe("a quota that is hit again and again under faults, with little history 
   const options = { nodes: 3, clients: 6 } as const;
   // A tenth of it, free when the alarm goes, is more than a put is reckoned at.
   const server = {
-    quotaBytes: 4_000,
+    quotaBackendBytes: 4_000,
     autoCompactionMode: "revision",
     autoCompactionRetention: 2,
     autoCompactionIntervalMs: 6_000,

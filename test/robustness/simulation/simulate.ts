@@ -190,7 +190,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     keys: randomInt(shape, 1, 6),
     thinkMs: options.thinkMs ?? randomInt(shape, 10, 200),
     // An alarm ends when a tenth of the quota is free. A value longer than that would raise the alarm again at once.
-    valueBytes: Math.min(LONGEST_VALUE, (options.server?.quotaBytes ?? Infinity) / 10),
+    valueBytes: Math.min(LONGEST_VALUE, (options.server?.quotaBackendBytes ?? Infinity) / 10),
     ...(turns === undefined ? {} : { turn: turns.turn() }),
   });
   if (KEEPS_PAST.has(workloadName)) cluster.compactLimit = () => 0;
@@ -262,7 +262,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
       ? OK
       : violation(`not converged ${LIVENESS_MS} ms after the faults ended: ${statusText(cluster)}`);
     cluster.sample();
-    if (options.server?.quotaBytes !== undefined) {
+    if (options.server?.quotaBackendBytes !== undefined) {
       const free = (): boolean =>
         cluster.names.every((name) => cluster.server(name)?.measured().replica.machine.alarms.list.length === 0);
       verdicts["alarms end by themselves"] = (await world.until(free, LIVENESS_MS))
@@ -316,7 +316,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     trace: world.trace.lines,
   };
   await world.settle(Promise.all([...clients, ...others].map((client) => client.close())));
-  for (const name of cluster.names) cluster.kill(name, "stays");
+  for (const name of cluster.names) cluster.kill(name, "process");
   return report;
 }
 

@@ -11,7 +11,7 @@ import { Story } from "../../support/story.ts";
 
 const ROUND_MS = 60_000;
 /** Minutes of virtual time take fewer events. */
-const SLOW = { tickMs: 100, heartbeatMs: 400, electionTimeoutMs: 2_000 };
+const SLOW = { tickMs: 100, heartbeatIntervalMs: 400, electionTimeoutMs: 2_000 };
 const call = { timeoutMs: 10_000 };
 const PUT: Request = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("1") };
 
@@ -28,7 +28,7 @@ test.each([1, 2, 3])("founders that spell addresses differently have the same st
     const addresses = { listenPeerUrl: `ws://${name}:7401`, listenClientUrl: `ws://${name}:7400` };
     return Server.open(world.host(name).boot(), {
       name,
-      bootstrap: { kind: "static", token: "t", members },
+      bootstrap: { kind: "static", clusterToken: "t", members },
       ...addresses,
     });
   };
@@ -101,7 +101,7 @@ test("a snapshot from the leader ends the mismatch", async () => {
   await world.runFor(5_000);
   for (let i = 0; i < 50; i++) await story.put();
   await world.runFor(3_000);
-  cluster.healCuts();
+  cluster.heal();
   expect(await world.until(() => server.measured().status.snapshotsInstalled > 0, 10_000)).toBe(true);
   expect(await story.readyz(server)).toMatchObject({ status: 200 });
 });

@@ -135,7 +135,7 @@ describe("a put with a ttl", () => {
     for (let i = 0; i < 3; i++) {
       await stage.world.runFor(2_000);
       const leader = stage.cluster.leader!;
-      stage.cluster.kill(leader, "stays");
+      stage.cluster.kill(leader, "process");
       await stage.world.runFor(4_000);
       expect((await stage.settle(clients[0]!.get("k"))).count).toBe(1);
       stage.cluster.start(leader);

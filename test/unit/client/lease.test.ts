@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, revision } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
-import type { KeepAlive, KeepAliveAnswer } from "../../../src/client/lease.ts";
+import type { KeepAlive, LeaseKeepAliveResponse } from "../../../src/client/lease.ts";
 import type { Response, Result } from "../../../src/protocol/responses.ts";
 import { answered, Script } from "./scripted.ts";
 
@@ -72,8 +72,8 @@ describe("calls", () => {
 });
 
 /** Collects until it ends. */
-function collect(kept: KeepAlive): { readonly answers: KeepAliveAnswer[]; readonly end: Promise<unknown> } {
-  const answers: KeepAliveAnswer[] = [];
+function collect(kept: KeepAlive): { readonly answers: LeaseKeepAliveResponse[]; readonly end: Promise<unknown> } {
+  const answers: LeaseKeepAliveResponse[] = [];
   const end = (async () => {
     for await (const answer of kept) answers.push(answer);
   })().then(

@@ -4,7 +4,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { inProcessClient } from "../../../src/client/in-process.ts";
 import { op } from "../../../src/client/txn.ts";
-import type { Watch, WatchBatch, WatchOptions } from "../../../src/client/watch.ts";
+import type { Watch, WatchOptions, WatchResponse } from "../../../src/client/watch.ts";
 import type { WatchReceiver } from "../../../src/protocol/channel.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -44,7 +44,7 @@ class Setting extends Story {
     return watch;
   }
 
-  async batch(watch: Watch): Promise<WatchBatch> {
+  async batch(watch: Watch): Promise<WatchResponse> {
     const { value } = await this.settle(watch.next());
     expect(value).toBeDefined();
     return value!;
@@ -62,7 +62,7 @@ class Setting extends Story {
   }
 }
 
-function shown({ events }: WatchBatch): string[] {
+function shown({ events }: WatchResponse): string[] {
   return events.map(({ type, kv, prevKv, expired }) => {
     const what = type === "put" ? `put ${kv.keyText()}=${kv.text()}` : `delete ${kv.keyText()}`;
     const was = prevKv === undefined ? "" : ` was ${prevKv.text()}`;
@@ -276,7 +276,7 @@ describe("a watch goes on", () => {
     await through(at, watch, 6, () => {
       if (down !== undefined) at.cluster.start(down);
       down = at.cluster.leader ?? at.cluster.names[0]!;
-      at.cluster.kill(down, "stays");
+      at.cluster.kill(down, "process");
     });
   });
 
@@ -286,7 +286,7 @@ describe("a watch goes on", () => {
     const client = await at.another("second", [name]);
     const watch = await at.opened("a", {}, client);
     await through(at, watch, 4, (round) => {
-      if (round % 2 === 0) at.cluster.kill(name, "stays");
+      if (round % 2 === 0) at.cluster.kill(name, "process");
       else at.cluster.start(name);
     });
   }, 30_000);
@@ -300,8 +300,8 @@ describe("a watch goes on", () => {
     const watch = await at.opened("a", { requireLeader: true }, client);
     const quiet = await at.opened("a", { requireLeader: false }, await at.another("third", [name]));
     for (const other of others) {
-      cluster.cut(name, other);
-      cluster.cut(other, name);
+      cluster.partition(name, other);
+      cluster.partition(other, name);
     }
     const { revision } = await at.settle((await at.another("fourth", others)).put("a", "new", { timeoutMs: 30_000 }));
     let told: number | undefined;
@@ -311,7 +311,7 @@ describe("a watch goes on", () => {
     expect(await at.events(watch, 1)).toEqual([`${revision} put a=new`]);
     await world.runFor(5_000);
     expect(told).toBeUndefined();
-    cluster.healCuts();
+    cluster.heal();
     expect(await world.until(() => told === revision, 60_000)).toBe(true);
   }, 30_000);
 
@@ -320,7 +320,7 @@ describe("a watch goes on", () => {
     const name = at.cluster.names.find((each) => each !== at.cluster.leader)!;
     const client = await at.another("second", [name]);
     const watch = await at.opened("a", {}, client);
-    at.cluster.kill(name, "stays");
+    at.cluster.kill(name, "process");
     const others = at.cluster.names.filter((each) => each !== name);
     at.client = await at.another("third", others);
     for (const value of ["1", "2", "3"]) await at.put("a", value);
@@ -413,7 +413,7 @@ describe("within a process", () => {
     const { at, client } = await within();
     const watch = await at.opened("a", {}, client);
     const reading = failure(watch.next());
-    await at.settle(at.cluster.server(at.cluster.names[0]!)!.close({ handOver: false }));
+    await at.settle(at.cluster.server(at.cluster.names[0]!)!.close({ transferLeadership: false }));
     expect(await at.settle(reading)).toMatchObject({ code: "STOPPED" });
   });
 

@@ -5,9 +5,9 @@ import type { Client } from "../../../src/client/client.ts";
 import type { Validator } from "../../../src/client/value-schema.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { Election, observeElection } from "../../../src/concurrency/election.ts";
-import { present } from "../../../src/concurrency/ephemeral-key.ts";
+import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { lead, takeLock, withLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { type Isolation, stm } from "../../../src/concurrency/stm.ts";
@@ -52,10 +52,25 @@ const TABLE: readonly Case[] = [
     (_, s) => new Mutex(s, "a").lock({ timeoutMs: 0 }),
   ],
   ["a lock for no function", "INVALID_REQUEST", "must be a function", (client) => withLock(client, "a", untyped(5))],
-  ["a lock without a name", "INVALID_REQUEST", "a lock needs a name", (client) => takeLock(client, "")],
-  ["a leader without a name", "INVALID_REQUEST", "an election needs a name", (client) => lead(client, "", () => {})],
-  ["a leader with a bad value", "INVALID_REQUEST", "value", (c) => lead(c, "a", () => {}, { value: untyped(5) })],
-  ["a presence of half a second", "INVALID_REQUEST", "not 0.5", (client) => present(client, "a", "1", { ttl: 0.5 })],
+  ["a lock without a name", "INVALID_REQUEST", "a lock needs a name", (client) => acquireLock(client, "")],
+  [
+    "a leader without a name",
+    "INVALID_REQUEST",
+    "an election needs a name",
+    (client) => withLeadership(client, "", () => {}),
+  ],
+  [
+    "a leader with a bad value",
+    "INVALID_REQUEST",
+    "value",
+    (c) => withLeadership(c, "a", () => {}, { value: untyped(5) }),
+  ],
+  [
+    "a presence of half a second",
+    "INVALID_REQUEST",
+    "not 0.5",
+    (client) => putEphemeral(client, "a", "1", { ttl: 0.5 }),
+  ],
   ["an empty election name", "INVALID_REQUEST", "an election needs a name", async (_, s) => new Election(s, "")],
   ["an empty election to observe", "INVALID_REQUEST", "needs a name", async (client) => observeElection(client, "")],
   [
@@ -86,13 +101,13 @@ const TABLE: readonly Case[] = [
     "resume with another's key",
     "INVALID_REQUEST",
     "belongs to another election",
-    async (_, s) => Election.resume(s, "a", { key: "a/1", token: 5 }),
+    async (_, s) => Election.resume(s, "a", { key: "a/1", fencingToken: 5 }),
   ],
   [
     "resume with half a revision",
     "INVALID_REQUEST",
-    "leader.token must be a whole number above 0",
-    async (_, s) => Election.resume(s, "a", { key: new Election(s, "a").key, token: 1.5 }),
+    "leader.fencingToken must be a whole number above 0",
+    async (_, s) => Election.resume(s, "a", { key: new Election(s, "a").key, fencingToken: 1.5 }),
   ],
   [
     "an unknown isolation",

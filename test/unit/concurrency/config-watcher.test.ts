@@ -182,7 +182,7 @@ describe("a ConfigWatcher through faults", () => {
     const config = await stage.settle(ConfigWatcher.open(watching.client, "n", v.number()));
     for (let i = 1; i <= 3; i++) {
       const leader = stage.cluster.leader!;
-      stage.cluster.kill(leader, "stays");
+      stage.cluster.kill(leader, "process");
       await stage.world.runFor(3_000);
       await stage.settle(client.put("n", String(i)));
       stage.cluster.start(leader);

@@ -77,11 +77,11 @@ describe("the election's keys and transactions are etcd's", () => {
     ]);
     const { kvs } = await client.get("boss/", { prefix: true });
     expect(kvs.map((kv) => [kv.keyText(), kv.text(), kv.createRevision])).toEqual([
-      [`boss/${b.session.lease.toString(16)}`, "b", b.election.token],
+      [`boss/${b.session.lease.toString(16)}`, "b", b.election.fencingToken],
     ]);
     expect(b.election.isLeader()).toEqual({
       ...{ key: b.election.key, result: "equal", target: "create" },
-      createRevision: b.election.token,
+      createRevision: b.election.fencingToken,
     });
   });
 
@@ -90,7 +90,7 @@ describe("the election's keys and transactions are etcd's", () => {
     const { session, election } = await candidate(client);
     await client.put(election.key, "from before", { lease: session.lease });
     await election.campaign("now");
-    expect(election.token).toBe(2);
+    expect(election.fencingToken).toBe(2);
     expect((await election.leader()).kv).toMatchObject({ createRevision: 2, modRevision: 3, version: 2 });
     expect((await election.leader()).kv.text()).toBe("now");
     await election.campaign("again");
@@ -113,7 +113,7 @@ describe("an election", () => {
     for (const name of ["a", "b", "c"]) {
       const { session, election } = await candidate(client);
       await election.campaign(name);
-      tokens.push(election.token!);
+      tokens.push(election.fencingToken!);
       while (told.at(-1) !== name) await client.get("x");
       expect(await election.resign()).toBe(true);
       expect(await election.resign()).toBe(false);
@@ -184,7 +184,7 @@ describe("an election", () => {
     expect(await failure(election.proclaim("b"))).toMatchObject({
       ...{ code: "ELECTION_NOT_LEADER", message: "election: not leader", outcome: "rejected" },
     });
-    expect(election.token).toBeUndefined();
+    expect(election.fencingToken).toBeUndefined();
     expect(() => election.isLeader()).toThrow("election: not leader");
     expect((await client.get("boss/", { prefix: true })).count).toBe(0);
   });
@@ -193,12 +193,12 @@ describe("an election", () => {
     const { client } = await member();
     const { session, election } = await candidate(client);
     await election.campaign("a");
-    const resumed = Election.resume(session, "boss", { key: election.key, token: election.token! });
+    const resumed = Election.resume(session, "boss", { key: election.key, fencingToken: election.fencingToken! });
     await resumed.proclaim("b");
     expect((await resumed.leader()).kv.text()).toBe("b");
-    const stale = Election.resume(session, "boss", { key: election.key, token: 1 });
+    const stale = Election.resume(session, "boss", { key: election.key, fencingToken: 1 });
     expect(await failure(stale.proclaim("c"))).toMatchObject({ code: "ELECTION_NOT_LEADER" });
-    expect(await Election.resume(session, "boss", { key: election.key, token: 1 }).resign()).toBe(false);
+    expect(await Election.resume(session, "boss", { key: election.key, fencingToken: 1 }).resign()).toBe(false);
     expect(await resumed.resign()).toBe(true);
   });
 });
@@ -214,7 +214,7 @@ describe("a candidate whose lease ends while it waits", () => {
     await client.lease.revoke(b.session.lease);
     await a.election.resign();
     expect(await waiting).toMatchObject({ code: "SESSION_LOST" });
-    expect(b.election.token).toBeUndefined();
+    expect(b.election.fencingToken).toBeUndefined();
     expect((await client.get("boss/", { prefix: true })).count).toBe(0);
   });
 
@@ -230,7 +230,7 @@ describe("a candidate whose lease ends while it waits", () => {
     const late = one.client.txn().if(first.election.isLeader()).then(op.put("effect", "first"));
     one.host.pause();
     await stage.settle(waiting);
-    expect(second.election.token).toBeGreaterThan(first.election.token!);
+    expect(second.election.fencingToken).toBeGreaterThan(first.election.fencingToken!);
     one.host.resume();
     expect(await stage.settle(late.commit())).toMatchObject({ succeeded: false });
     expect(await stage.failure(first.election.proclaim("first"))).toMatchObject({ code: "SESSION_LOST" });

@@ -1,12 +1,12 @@
 import { expect, test, vi } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { present } from "../../../src/concurrency/ephemeral-key.ts";
+import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 test("the key is there as long as its owner, with the newest value", async () => {
   const { client } = await member();
-  const here = await present(client, "services/7", "a:1");
+  const here = await putEphemeral(client, "services/7", "a:1");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1");
   await Promise.all(["a:2", "a:3"].map((value) => here.set(value)));
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:3");
@@ -20,7 +20,7 @@ test("a process that was stopped for longer than the TTL is missing meanwhile, a
   const stage = await Stage.open(451);
   const one = await stage.client();
   const two = await stage.client();
-  const here = await stage.settle(present(one.client, "services/7", "a:1", { ttl: 3 }));
+  const here = await stage.settle(putEphemeral(one.client, "services/7", "a:1", { ttl: 3 }));
   const read = async () => (await stage.settle(two.client.get("services/7"))).kvs[0]?.text();
   one.host.pause();
   await stage.world.runFor(10_000);
@@ -28,7 +28,7 @@ test("a process that was stopped for longer than the TTL is missing meanwhile, a
   one.host.resume();
   await stage.world.runFor(2_000);
   expect(await read()).toBe("a:1");
-  for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
   await stage.world.runFor(10_000);
   const changing = here.set("a:2");
   for (const name of stage.cluster.names) stage.cluster.start(name);
@@ -43,11 +43,12 @@ test("without a majority, the first registration ends soon after its timeout", a
   const { client } = await stage.client();
   const put = client.put.bind(client);
   vi.spyOn(client, "put").mockImplementation((...call) => {
-    for (const name of stage.cluster.names.slice(1)) if (stage.cluster.server(name)) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names.slice(1))
+      if (stage.cluster.server(name)) stage.cluster.kill(name, "process");
     return put(...call);
   });
   const begun = stage.now;
-  expect(await stage.failure(present(client, "services/7", "a:1", { ttl: 60, timeoutMs: 3_000 }))).toMatchObject({
+  expect(await stage.failure(putEphemeral(client, "services/7", "a:1", { ttl: 60, timeoutMs: 3_000 }))).toMatchObject({
     code: "DEADLINE_EXCEEDED",
   });
   expect(stage.now - begun).toBeLessThan(6_000);
@@ -55,7 +56,7 @@ test("without a majority, the first registration ends soon after its timeout", a
 
 test("a lease that somebody revokes is replaced", async () => {
   const { client } = await member();
-  await using _ = await present(client, "services/7", "a:1", { ttl: 1 });
+  await using _ = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const before = (await client.get("services/7")).kvs[0]!;
   await client.lease.revoke(before.lease);
   const watch = client.watch("services/7", { startRevision: before.modRevision + 1, noDelete: true });
@@ -67,13 +68,13 @@ test("a lease that somebody revokes is replaced", async () => {
 
 test("a key that can't be registered is an error", async () => {
   const { client } = await member();
-  expect(await failure(present(client, "", "a:1"))).toMatchObject({ code: "EMPTY_KEY" });
+  expect(await failure(putEphemeral(client, "", "a:1"))).toMatchObject({ code: "EMPTY_KEY" });
   expect((await client.lease.list()).leases).toEqual([]);
 });
 
 test("a value that is refused leaves the key as it was", async () => {
   const { client } = await member();
-  await using here = await present(client, "services/7", "a:1");
+  await using here = await putEphemeral(client, "services/7", "a:1");
   const before = (await client.get("services/7")).kvs[0]!;
   expect(await failure(here.set(new Uint8Array(20 << 20)))).toMatchObject({ code: "REQUEST_TOO_LARGE" });
   expect((await client.get("services/7")).kvs[0]).toMatchObject({
@@ -87,7 +88,7 @@ test("a value that is refused leaves the key as it was", async () => {
 
 test("values that are refused at the same time do not come back when the key is registered again", async () => {
   const { client } = await member();
-  await using here = await present(client, "services/7", "a:1", { ttl: 1 });
+  await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const refused = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
   for (const error of await Promise.all(refused)) expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
   const { lease } = (await client.get("services/7")).kvs[0]!;
@@ -99,7 +100,7 @@ test("values that are refused at the same time do not come back when the key is 
 test("a value that is set during an outage does not put the key on the lost lease", async () => {
   const stage = await Stage.open(452);
   const { client } = await stage.client();
-  const here = await stage.settle(present(client, "services/7", "a:1", { ttl: 3 }));
+  const here = await stage.settle(putEphemeral(client, "services/7", "a:1", { ttl: 3 }));
   const read = async () => (await stage.settle(client.get("services/7"))).kvs[0];
   const before = (await read())!.lease;
   const isBack = deferred<void>();
@@ -110,7 +111,7 @@ test("a value that is set during an outage does not put the key on the lost leas
     return request(sent, options);
   });
   const changing = here.set("a:2");
-  for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
   await stage.world.runFor(4_000);
   for (const name of stage.cluster.names) stage.cluster.start(name);
   // A new leader gives each lease its full TTL again, so the lost lease still exists.
@@ -127,7 +128,7 @@ test("a value that is set during an outage does not put the key on the lost leas
 
 test("a value that can't be registered any more is an error", async () => {
   const { client } = await member();
-  await using here = await present(client, "services/7", "a:1", { ttl: 1 });
+  await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const refuse = () => {
     throw new StoreError("PERMISSION_DENIED");
   };
@@ -144,10 +145,10 @@ test("a value that can't be registered any more is an error", async () => {
 test("a process that comes back leaves the key to the process that has replaced it", async () => {
   const stage = await Stage.open(461);
   const [one, two] = [await stage.client(), await stage.client()];
-  const old = await stage.settle(present(one.client, "services/7", "old", { ttl: 3 }));
+  const old = await stage.settle(putEphemeral(one.client, "services/7", "old", { ttl: 3 }));
   one.host.pause();
   await stage.world.runFor(10_000);
-  const now = await stage.settle(present(two.client, "services/7", "new", { ttl: 3 }));
+  const now = await stage.settle(putEphemeral(two.client, "services/7", "new", { ttl: 3 }));
   one.host.resume();
   expect(await stage.world.until(() => old.signal.aborted, 10_000)).toBe(true);
   expect(old.signal.reason).toMatchObject({ code: "SESSION_LOST" });
@@ -159,8 +160,8 @@ test("a process that comes back leaves the key to the process that has replaced 
 
 test("a new value does not go to the process that has replaced this one", async () => {
   const { client } = await member();
-  await using old = await present(client, "services/7", "old");
-  await using now = await present(client, "services/7", "new");
+  await using old = await putEphemeral(client, "services/7", "old");
+  await using now = await putEphemeral(client, "services/7", "new");
   expect(await failure(old.set("older"))).toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
   expect(old.signal.aborted).toBe(true);
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("new");
@@ -170,7 +171,7 @@ test("a new value does not go to the process that has replaced this one", async 
 
 test("a new value is registered, also if somebody has deleted the key", async () => {
   const { client } = await member();
-  await using here = await present(client, "services/7", "a:1");
+  await using here = await putEphemeral(client, "services/7", "a:1");
   await client.delete("services/7");
   await here.set("a:2");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:2");

@@ -46,7 +46,7 @@ describe("initializeOnce", () => {
     const first = initializeOnce(
       one.client,
       "setup",
-      async ({ isOwner, token }) => {
+      async ({ isOwner, fencingToken: token }) => {
         begun = token;
         one.host.pause(); // as a process that was stopped in here
         const { succeeded } = await one.client.txn().if(isOwner()).then(op.put("config", "first")).commit();
@@ -59,7 +59,7 @@ describe("initializeOnce", () => {
       initializeOnce(
         two.client,
         "setup",
-        async ({ isOwner, token }) => {
+        async ({ isOwner, fencingToken: token }) => {
           expect(token).toBeGreaterThan(begun);
           await two.client.txn().if(isOwner()).then(op.put("config", "second")).commit();
         },

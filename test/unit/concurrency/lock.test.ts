@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { op } from "../../../src/client/txn.ts";
-import { type Held, lead, takeLock, withLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
@@ -12,7 +12,7 @@ describe("withLock", () => {
     const tokens: number[] = [];
     const results = await Promise.all(
       Array.from({ length: 10 }, (_, i) =>
-        withLock(client, "jobs", async ({ token, isOwner }) => {
+        withLock(client, "jobs", async ({ fencingToken: token, isOwner }) => {
           expect(++working).toBe(1);
           tokens.push(token);
           const { succeeded } = await client
@@ -40,7 +40,7 @@ describe("withLock", () => {
     const locked = withLock(client, name, queues);
     name.write("mine");
     expect(await locked).toEqual([expect.stringMatching(/^jobs=/)]);
-    const leading = lead(client, name, queues, { value });
+    const leading = withLeadership(client, name, queues, { value });
     name.write("jobs");
     value.write("it");
     expect(await leading).toEqual(["mine=me"]);
@@ -68,12 +68,12 @@ describe("withLock", () => {
 
   test("the wait ends as the options say", async () => {
     const { client } = await member();
-    await using lock = await takeLock(client, "jobs");
+    await using lock = await acquireLock(client, "jobs");
     expect(await failure(withLock(client, "jobs", () => {}, { timeoutMs: 50 }))).toMatchObject({
       code: "DEADLINE_EXCEEDED",
     });
     const stop = new AbortController();
-    const waiting = failure(takeLock(client, "jobs", { signal: stop.signal }));
+    const waiting = failure(acquireLock(client, "jobs", { signal: stop.signal }));
     stop.abort();
     expect(await waiting).toMatchObject({ code: "CANCELLED" });
     expect(await lock.release()).toBe(true);
@@ -83,11 +83,11 @@ describe("withLock", () => {
   test("without a majority, a wait and a release end soon after their timeouts", async () => {
     const stage = await Stage.open(771);
     const [one, two] = [await stage.client(), await stage.client()];
-    const lock = await stage.settle(takeLock(one.client, "jobs", { ttl: 60 }));
+    const lock = await stage.settle(acquireLock(one.client, "jobs", { ttl: 60 }));
     let begun = stage.now;
-    const waiting = failure(takeLock(two.client, "jobs", { ttl: 60, timeoutMs: 3_000 }));
+    const waiting = failure(acquireLock(two.client, "jobs", { ttl: 60, timeoutMs: 3_000 }));
     await stage.world.runFor(1_000);
-    for (const name of stage.cluster.names.slice(1)) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names.slice(1)) stage.cluster.kill(name, "process");
     expect(await stage.settle(waiting)).toMatchObject({ code: "DEADLINE_EXCEEDED" });
     // Beyond the timeout: 5 seconds for the key in the queue, and 2 for the lease.
     expect(stage.now - begun).toBeLessThan(11_000);
@@ -100,8 +100,8 @@ describe("withLock", () => {
     const stage = await Stage.open(467);
     const [one, two] = [await stage.client(), await stage.client()];
     const { network } = stage.world;
-    const lock = await stage.settle(takeLock(one.client, "jobs"));
-    const next = takeLock(two.client, "jobs").then(() => lock.signal.aborted);
+    const lock = await stage.settle(acquireLock(one.client, "jobs"));
+    const next = acquireLock(two.client, "jobs").then(() => lock.signal.aborted);
     await stage.world.runFor(1_000);
     for (const name of stage.cluster.names) network.cut(name, one.host.name);
     const released = lock.release();
@@ -112,7 +112,7 @@ describe("withLock", () => {
 
   test("a lease that is revoked during the wait is replaced, and the wait goes on", async () => {
     const { client } = await member();
-    const lock = await takeLock(client, "jobs");
+    const lock = await acquireLock(client, "jobs");
     const waiting = withLock(client, "jobs", () => "mine");
     const own = (await client.lease.list()).leases[0]!;
     const watch = client.watch("jobs/", { prefix: true, startRevision: 1, noDelete: true });
@@ -129,7 +129,7 @@ describe("withLock", () => {
 });
 
 test.each([
-  ["lead", lead],
+  ["lead", withLeadership],
   ["withLock", withLock],
 ] as const)("%s returns the result of a job if only the answer to the release was lost", async (_, recipe) => {
   const stage = await Stage.open(466);
@@ -164,9 +164,9 @@ describe("lead", () => {
         led.push(name);
         return new Promise<string>((resolve) => signal.addEventListener("abort", () => resolve(name)));
       };
-    const first = lead(one.client, "scheduler", work("one"), { ttl: 3, signal: stop.signal });
+    const first = withLeadership(one.client, "scheduler", work("one"), { ttl: 3, signal: stop.signal });
     await stage.world.until(() => led.length === 1, 10_000);
-    const second = lead(two.client, "scheduler", work("two"), { ttl: 3, value: "two", signal: stop.signal });
+    const second = withLeadership(two.client, "scheduler", work("two"), { ttl: 3, value: "two", signal: stop.signal });
     await stage.world.runFor(5_000);
     expect(led).toEqual(["one"]);
 
@@ -200,9 +200,9 @@ describe("lead", () => {
       }
       return "done";
     };
-    const leading = lead(client, "job", work, { ttl: 60 });
+    const leading = withLeadership(client, "job", work, { ttl: 60 });
     await stage.world.until(() => runs === 1, 10_000);
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     await stage.world.runFor(8_000);
     for (const name of stage.cluster.names) stage.cluster.start(name);
     expect(await stage.settle(leading)).toBe("done");
@@ -213,11 +213,11 @@ describe("lead", () => {
     const stage = await Stage.open(462);
     const { client } = await stage.client();
     let runs = 0;
-    const leading = lead(
+    const leading = withLeadership(
       client,
       "job",
       () => {
-        for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+        for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
         return ++runs;
       },
       { ttl: 60 },
@@ -241,7 +241,7 @@ describe("lead", () => {
       }
       return ++runs;
     };
-    const leading = lead(client, "job", work, { ttl: 2 });
+    const leading = withLeadership(client, "job", work, { ttl: 2 });
     await stage.world.until(() => runs === 1, 10_000);
     await stage.world.runFor(4_000);
     for (const name of stage.cluster.names) {
@@ -257,34 +257,34 @@ describe("lead", () => {
     const { client } = await stage.client();
     const stop = new AbortController();
     const work = () => {
-      for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+      for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
       stop.abort();
       return "done";
     };
-    expect(await stage.settle(lead(client, "job", work, { ttl: 60, signal: stop.signal }))).toBe("done");
+    expect(await stage.settle(withLeadership(client, "job", work, { ttl: 60, signal: stop.signal }))).toBe("done");
   });
 
   test("a job that gives up the leadership itself is done once it ends", async () => {
     const { client } = await member();
     let runs = 0;
-    const work = async (leadership: Held) => {
+    const work = async (leadership: LockHandle) => {
       if (++runs > 1) throw new Error("again");
       return leadership.release();
     };
-    expect(await lead(client, "job", work)).toBe(true);
+    expect(await withLeadership(client, "job", work)).toBe(true);
     expect(await withLock(client, "job", (lock) => lock.release())).toBe(true);
   });
 
   test("a job that gives up the leadership itself, and then fails because its signal aborts, does not run again", async () => {
     const { client } = await member();
     let runs = 0;
-    const work = async (leadership: Held) => {
+    const work = async (leadership: LockHandle) => {
       if (++runs > 1) return;
       const { signal } = leadership;
       const stopped = new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
       await Promise.all([stopped, leadership.release()]);
     };
-    expect(await failure(lead(client, "job", work))).toMatchObject({ code: "CANCELLED" });
+    expect(await failure(withLeadership(client, "job", work))).toMatchObject({ code: "CANCELLED" });
     expect(runs).toBe(1);
   });
 
@@ -293,13 +293,13 @@ describe("lead", () => {
     const { client } = await stage.client();
     const stop = new AbortController();
     let runs = 0;
-    const work = ({ signal }: Held) => {
+    const work = ({ signal }: LockHandle) => {
       runs += 1;
       return new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve()));
     };
-    const leading = lead(client, "job", work, { ttl: 3, signal: stop.signal });
+    const leading = withLeadership(client, "job", work, { ttl: 3, signal: stop.signal });
     await stage.world.until(() => runs === 1, 10_000);
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     await stage.world.runFor(4_000);
     // The new leader of the cluster gives all leases their full time again.
     for (const name of stage.cluster.names) stage.cluster.start(name);
@@ -320,7 +320,7 @@ describe("lead", () => {
       runs += 1;
       other.assertHeld();
     };
-    const leading = failure(lead(client, "job", work, { signal: stop.signal }));
+    const leading = failure(withLeadership(client, "job", work, { signal: stop.signal }));
     await stage.world.runFor(10_000);
     stop.abort();
     await stage.settle(leading);
@@ -336,15 +336,15 @@ describe("lead", () => {
         if (++runs > 1) return;
         throw new StoreError(code);
       };
-      expect(await failure(lead(client, "job", work))).toMatchObject({ code });
+      expect(await failure(withLeadership(client, "job", work))).toMatchObject({ code });
     },
   );
 
   test("a leader that fails gives the leadership to the next one", async () => {
     const { client } = await member();
     const oops = new Error("oops");
-    await expect(lead(client, "scheduler", () => Promise.reject(oops))).rejects.toBe(oops);
-    expect(await lead(client, "scheduler", () => "done")).toBe("done");
+    await expect(withLeadership(client, "scheduler", () => Promise.reject(oops))).rejects.toBe(oops);
+    expect(await withLeadership(client, "scheduler", () => "done")).toBe("done");
     expect((await client.lease.list()).leases).toEqual([]);
   });
 });

@@ -84,7 +84,7 @@ describe("the lock's keys and transactions are etcd's", () => {
     const { mutex } = await contender(client);
     await mutex.lock();
     const { kvs } = await client.get(mutex.key);
-    expect(mutex.token).toBe(kvs[0]?.createRevision);
+    expect(mutex.fencingToken).toBe(kvs[0]?.createRevision);
     expect(mutex.isOwner()).toEqual({
       ...{ key: mutex.key, result: "equal", target: "create" },
       createRevision: kvs[0]?.createRevision,
@@ -105,7 +105,7 @@ describe("a mutex", () => {
         await mutex.lock();
         expect(++inside).toBe(1);
         order.push(i);
-        tokens.push(mutex.token!);
+        tokens.push(mutex.fencingToken!);
         await client.put("effect", String(i));
         inside -= 1;
         expect(await mutex.unlock()).toBe(true);
@@ -124,7 +124,7 @@ describe("a mutex", () => {
     const b = await contender(client);
     expect(await a.mutex.tryLock()).toBe(true);
     expect(await b.mutex.tryLock()).toBe(false);
-    expect(b.mutex.token).toBeUndefined();
+    expect(b.mutex.fencingToken).toBeUndefined();
     expect((await client.get("jobs/", { prefix: true })).count).toBe(1);
     await a.mutex.unlock();
     expect(await b.mutex.tryLock()).toBe(true);
@@ -150,7 +150,7 @@ describe("a mutex", () => {
     await client.delete(a.mutex.key);
     await b.mutex.lock();
     expect(await a.mutex.tryLock()).toBe(false);
-    expect(a.mutex.token).toBeUndefined();
+    expect(a.mutex.fencingToken).toBeUndefined();
     expect(await failure(a.mutex.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
   });
 
@@ -158,11 +158,11 @@ describe("a mutex", () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
     await mutex.lock();
-    const { token } = mutex;
+    const { fencingToken: token } = mutex;
     await mutex.lock();
     await new Mutex(session, "jobs").lock();
     expect(await failure(mutex.lock({ signal: AbortSignal.abort("enough") }))).toMatchObject({ code: "CANCELLED" });
-    expect(mutex.token).toBe(token);
+    expect(mutex.fencingToken).toBe(token);
     expect((await client.get(mutex.key)).kvs[0]?.createRevision).toBe(token);
   });
 
@@ -183,7 +183,7 @@ describe("a mutex", () => {
     expect(await twin.tryLock()).toBe(false);
     await a.mutex.unlock();
     await waiting;
-    expect((await client.get(b.mutex.key)).kvs[0]?.createRevision).toBe(b.mutex.token);
+    expect((await client.get(b.mutex.key)).kvs[0]?.createRevision).toBe(b.mutex.fencingToken);
   });
 
   test("a wait that is cancelled, or takes too long, leaves the queue", async () => {
@@ -218,7 +218,7 @@ describe("a mutex", () => {
     await a.mutex.unlock();
     await client.compact((await client.get("other")).header.revision);
     await waiting;
-    expect(b.mutex.token).toBeGreaterThan(0);
+    expect(b.mutex.fencingToken).toBeGreaterThan(0);
   });
 
   test("unlock tells whether it was held still: not where the lease had ended", async () => {
@@ -253,7 +253,7 @@ describe("a holder whose lease ends", () => {
     await client.lease.revoke(b.session.lease);
     await a.mutex.unlock();
     expect(await waiting).toMatchObject({ code: "SESSION_LOST" });
-    expect(b.mutex.token).toBeUndefined();
+    expect(b.mutex.fencingToken).toBeUndefined();
   });
 
   test("before it asks gets no place", async () => {
@@ -276,7 +276,7 @@ describe("a holder whose lease ends", () => {
     await stage.world.runFor(100);
     one.host.pause();
     await stage.settle(waiting);
-    expect(second.mutex.token).toBeGreaterThan(first.mutex.token!);
+    expect(second.mutex.fencingToken).toBeGreaterThan(first.mutex.fencingToken!);
     const effect = (client: Client, mutex: Mutex, value: string) =>
       client.txn().if(mutex.isOwner()).then(op.put("effect", value)).commit();
     expect(await stage.settle(effect(two.client, second.mutex, "second"))).toMatchObject({ succeeded: true });
@@ -324,7 +324,7 @@ describe("a holder whose lease ends", () => {
     for (let kill = 0; kill < 3; kill++) {
       await stage.world.runFor(150);
       const { leader } = stage.cluster;
-      if (leader !== undefined) stage.cluster.kill(leader, "stays");
+      if (leader !== undefined) stage.cluster.kill(leader, "process");
       await stage.world.runFor(2_000);
       for (const name of stage.cluster.names) stage.cluster.start(name);
       await stage.cluster.ready();

@@ -56,7 +56,7 @@ describe("a session", () => {
     const stage = await Stage.open(401);
     const { client } = await stage.client();
     const session = await stage.settle(Session.open(client));
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     const begunAt = stage.now;
     const closing = session.close();
     expect((await stage.failure(closing)).status).toMatch(/UNAVAILABLE|DEADLINE_EXCEEDED/);
@@ -73,7 +73,7 @@ describe("a session through faults", () => {
     const session = await stage.settle(Session.open(client, { ttl: 5 }));
     for (let i = 0; i < 3; i++) {
       const leader = stage.cluster.leader!;
-      stage.cluster.kill(leader, "stays");
+      stage.cluster.kill(leader, "process");
       await stage.world.runFor(4_000);
       stage.cluster.start(leader);
       expect(await stage.cluster.ready()).toBe(true);
@@ -93,7 +93,7 @@ describe("a session through faults", () => {
     session.signal.addEventListener("abort", () => {
       lostAt = stage.now;
     });
-    for (const name of stage.cluster.names) stage.cluster.kill(name, "stays");
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     const { deadline } = session;
     expect(deadline).toBeGreaterThan(stage.now);
     await stage.world.runUntil(deadline - 1);

@@ -67,7 +67,7 @@ test("a txn's results are typed by its operations, branch by branch", () => {
 });
 
 test("tokens, conditions and results of recipes", () => {
-  expectTypeOf<Mutex["token"]>().toEqualTypeOf<Revision | undefined>();
+  expectTypeOf<Mutex["fencingToken"]>().toEqualTypeOf<Revision | undefined>();
   expectTypeOf<ReturnType<Mutex["isOwner"]>>().toEqualTypeOf<Compare>();
   expectTypeOf<ReturnType<Election["isLeader"]>>().toEqualTypeOf<ReturnType<Mutex["isOwner"]>>();
   expectTypeOf(() => stm(client, async () => 5))

@@ -3,28 +3,42 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { memberId } from "../../../src/base/ids.ts";
 import { agreeingQuorum, FINDINGS, type FindingId, findings } from "../../../src/health/checks.ts";
-import { type Figures, type MemberVitals, type Sample, trendsOf, withNames } from "../../../src/health/stats.ts";
+import { type MemberStats, type Sample, type Stats, trendsOf, withNames } from "../../../src/health/stats.ts";
 
 const DAY_MS = 86_400_000;
 const NOW = 1_700_000_000_000;
 
 const SAMPLE: Sample = {
   ...{ time: NOW, hasLeader: 1, isLeader: 0, leaderChanges: 1, revision: 90_000, ranges: 5, keys: 10, leases: 1 },
-  ...{ watchers: 1, dbSizeBytes: 2e6, dbSizeInUseBytes: 1e6, keyBytes: 1e6, walSizeBytes: 1e6, proposalsPending: 0 },
-  ...{ writeP99Us: 4_000, fsyncP99Us: 2_000, loopDelayP99Us: 3_000, cpuMs: 500, memoryBytes: 1e8, openFiles: 40 },
+  ...{ watchers: 1, dbSizeBytes: 2e6, dbSizeInUseBytes: 1e6, indexBytes: 1e6, walSizeBytes: 1e6, proposalsPending: 0 },
+  ...{ writeP99Us: 4_000, fsyncP99Us: 2_000, eventLoopDelayP99Us: 3_000, cpuMs: 500, memoryBytes: 1e8, openFds: 40 },
   ...{ leasesRenewed: 1_000, leaseRenewalsFailed: 0, peersConnected: 2, slowDisk: 0 },
 };
-const HEALTHY: Figures = {
+const HEALTHY: Stats = {
   ...SAMPLE,
-  ...{ leaderChangesInHour: 1, revisionMinuteAgo: 89_000, slowWritesUs: 4_000, slowFsyncsUs: 2_000, slowLoopUs: 3_000 },
-  ...{ renewedLately: 1_000, renewalsFailedLately: 1, term: 2, lastIndex: 50, appliedIndex: 50, compactRevision: 1 },
+  ...{ leaderChanges1h: 1, revisionMinuteAgo: 89_000, slowWritesUs: 4_000, slowFsyncsUs: 2_000, eventLoopLagUs: 3_000 },
+  ...{
+    leaseRenewals5m: 1_000,
+    leaseRenewalFailures5m: 1,
+    term: 2,
+    lastIndex: 50,
+    appliedIndex: 50,
+    compactRevision: 1,
+  },
   ...{ stateHash: 7, markedIndex: 0, markedHash: 0, silentPeers: 0, applyLagMs: 5_000 },
-  ...{ quotaBytes: 2e9, keyQuotaBytes: 1e9, isLeaderless: 0, isFull: 0, filesMax: 1_024, diskFreeBytes: 5e9 },
+  ...{
+    quotaBackendBytes: 2e9,
+    indexQuotaBytes: 1e9,
+    isLeaderless: 0,
+    noSpaceAlarm: 0,
+    maxFds: 1_024,
+    diskFreeBytes: 5e9,
+  },
   ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS },
-  ...{ clientCertificateEndsAt: NOW + 300 * DAY_MS, peerCertificateEndsAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
+  ...{ clientCertificateExpiresAt: NOW + 300 * DAY_MS, peerCertificateExpiresAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
 };
 
-function member(i: number, more: Partial<MemberVitals> = {}): MemberVitals {
+function member(i: number, more: Partial<MemberStats> = {}): MemberStats {
   const name = `n${i}`;
   return {
     member: {
@@ -39,17 +53,17 @@ function member(i: number, more: Partial<MemberVitals> = {}): MemberVitals {
 }
 
 const silent = { now: undefined, error: "no connection", version: "", peers: [] };
-const with3 = (now: Partial<Figures>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
-const all = (now: Partial<Figures>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
+const with3 = (now: Partial<Stats>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
+const all = (now: Partial<Stats>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
 
 /** For each member: whether it has the state hash of a quorum. */
-function verdicts(members: readonly MemberVitals[]): (boolean | undefined)[] {
+function verdicts(members: readonly MemberStats[]): (boolean | undefined)[] {
   const voters = members.filter(({ member }) => !member.isLearner).map(({ member }) => member.id);
   return members.map(({ member }) => agreeingQuorum(member.id, members, voters)?.isSame);
 }
 
 /** Each trouble: the members that have it, the sentence and the command. */
-const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], text: string, command: string]>> = {
+const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text: string, command: string]>> = {
   ClusterDown: [[], "no member of the cluster answers", "systemctl start quorate"],
   NoLeader: [all({ isLeaderless: 1 }), "the cluster has no leader: nobody can write", "systemctl start quorate"],
   Differs: [
@@ -64,7 +78,7 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], tex
   ],
   Space: [with3({ dbSizeInUseBytes: 1.7e9 }), "n3 has used more than 80 % of its quota", "quorate compaction 90000"],
   KeyMemory: [
-    with3({ keyBytes: 9e8 }),
+    with3({ indexBytes: 9e8 }),
     "the names and revisions of keys take more than 80 % of the memory that they may take at n3",
     "quorate compaction 90000",
   ],
@@ -80,7 +94,7 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], tex
     "quorate member remove 3",
   ],
   LeaderChanges: [
-    with3({ leaderChangesInHour: 2 }),
+    with3({ leaderChanges1h: 2 }),
     "the cluster changed its leader more than once in an hour",
     "quorate top",
   ],
@@ -91,23 +105,23 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], tex
   ],
   SlowWrites: [with3({ slowWritesUs: 120_000 }), "one write in a hundred takes more than 100 ms at n3", "quorate top"],
   BusyLoop: [
-    with3({ slowLoopUs: 120_000 }),
+    with3({ eventLoopLagUs: 120_000 }),
     "the event loop of n3 is late by more than 100 ms",
     "renice -n -10 -p $(systemctl show -P MainPID quorate)",
   ],
   MemberBehind: [with3({ revision: 80_000 }), "n3 is more than 5,000 revisions behind", "systemctl restart quorate"],
   LeaseRenewalsFail: [
-    all({ renewalsFailedLately: 2 }),
+    all({ leaseRenewalFailures5m: 2 }),
     "more than one lease renewal in a thousand fails in the cluster",
     "quorate top",
   ],
   Descriptors: [
-    with3({ openFiles: 900 }),
+    with3({ openFds: 900 }),
     "n3 has few files and sockets left",
     "printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && systemctl restart quorate",
   ],
   CertificateEnds: [
-    with3({ clientCertificateEndsAt: NOW + 13 * DAY_MS }),
+    with3({ clientCertificateExpiresAt: NOW + 13 * DAY_MS }),
     "the certificate that n3 shows to clients ends within 14 days",
     "quorate certs init certs --hosts n1,n2,n3",
   ],
@@ -159,8 +173,8 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberVitals[], tex
 
 test("nothing is found on a healthy cluster, nor on a single member without limits", () => {
   expect(findings([member(1), member(2), member(3)])).toEqual([]);
-  const none = { quotaBytes: 0, keyQuotaBytes: 0, filesMax: 0, diskBytes: 0, diskFreeBytes: 0 };
-  const alone = { ...HEALTHY, ...none, clientCertificateEndsAt: 0, peerCertificateEndsAt: 0 };
+  const none = { quotaBackendBytes: 0, indexQuotaBytes: 0, maxFds: 0, diskBytes: 0, diskFreeBytes: 0 };
+  const alone = { ...HEALTHY, ...none, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 };
   expect(findings([member(1, { now: alone, peers: [] })])).toEqual([]);
 });
 
@@ -176,7 +190,7 @@ test("a release candidate is older than its release", () => {
 });
 
 test("of two builds of a release, the one that was started last is the newer one", () => {
-  const started = (i: number, version: string, startedAt: number): MemberVitals =>
+  const started = (i: number, version: string, startedAt: number): MemberStats =>
     member(i, { version, now: { ...HEALTHY, startedAt } });
   const found = findings([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
   expect(found.map(({ member: name }) => name)).toEqual(["n1", "n3"]);
@@ -187,7 +201,7 @@ test("of two builds of a release, the one that was started last is the newer one
 });
 
 test("on a cluster on one machine, which systemd does not run, no command needs systemd", () => {
-  const local = (one: MemberVitals, i: number): MemberVitals => ({
+  const local = (one: MemberStats, i: number): MemberStats => ({
     ...one,
     member: { ...one.member, clientUrls: [`ws://127.0.0.1:${7400 + 2 * i}`], peerUrls: [`ws://[::1]:${7401 + 2 * i}`] },
   });
@@ -209,7 +223,7 @@ test("members that are never at the same entry compare their data at an older on
 });
 
 test("a missing hash is no evidence of a mismatch", () => {
-  const without = (i: number, name: string, now: Partial<Figures> = {}): MemberVitals => {
+  const without = (i: number, name: string, now: Partial<Stats> = {}): MemberStats => {
     const kept = Object.entries({ ...HEALTHY, ...now }).filter(([each]) => each !== name);
     return member(i, {
       now: withNames(
@@ -230,7 +244,7 @@ test("a missing hash is no evidence of a mismatch", () => {
 });
 
 test("a learner's hash does not count against a voter, but a quorum's counts against a learner", () => {
-  const learner = (now: Partial<Figures>): MemberVitals =>
+  const learner = (now: Partial<Stats>): MemberStats =>
     member(4, { member: { ...member(4).member, isLearner: true }, now: { ...HEALTHY, ...now } });
   const [, , odd] = with3({ stateHash: 8 });
   expect(verdicts([member(1), odd!, learner({})])).toEqual([undefined, undefined, undefined]);
@@ -248,7 +262,7 @@ test("a member that writes fast is not behind because it answered earlier", () =
 });
 
 test("the disk is not blamed for an event loop that is late", () => {
-  const found = findings(with3({ slowLoopUs: 120_000, slowFsyncsUs: 230_000 }));
+  const found = findings(with3({ eventLoopLagUs: 120_000, slowFsyncsUs: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["BusyLoop"]);
 });
 
@@ -263,9 +277,9 @@ test("one slow write is no trend, and neither is a minute's", () => {
     trendsOf(
       undefined,
       counts.map((leaseRenewalsFailed) => ({ ...SAMPLE, leaseRenewalsFailed })),
-    ).renewalsFailedLately;
+    ).leaseRenewalFailures5m;
   expect([failing(0, 0, 3, 3, 3), failing(0, 3, 3, 3, 3), failing(0, 1, 1, 3, 3)]).toEqual([0, 0, 3]);
-  expect(trendsOf({ ...SAMPLE, leaderChanges: 0 }, samples(1, { leaderChanges: 3 })).leaderChangesInHour).toBe(3);
+  expect(trendsOf({ ...SAMPLE, leaderChanges: 0 }, samples(1, { leaderChanges: 3 })).leaderChanges1h).toBe(3);
 });
 
 test("if most members do not answer, nobody can write, although the last leader still leads", () => {

@@ -12,7 +12,7 @@ test("each trouble is found, and the log of the leader says when it begins and w
   const note = (fields: object, message: string): void => void ("finding" in fields && lines.push(message));
   await cluster.open({
     server: { advertiseClientUrl: "ws://all:7400" },
-    process: { openFiles: 900, filesMax: 1_000, loopDelayP99Us: 200_000 },
+    process: { openFds: 900, maxFds: 1_000, eventLoopDelayP99Us: 200_000 },
     log: { ...silent, info: note, warn: note },
   });
   const { leader } = cluster;

@@ -4,8 +4,8 @@ import { describe, expect, test } from "vitest";
 import { checkLevel } from "../../../src/kv/validate.ts";
 import { levelSpan } from "../../../src/protocol/folders.ts";
 import { prefixEnd, type Span, spanOf } from "../../../src/protocol/range.ts";
-import type { LevelRequest } from "../../../src/protocol/requests.ts";
-import type { LevelResult } from "../../../src/protocol/responses.ts";
+import type { ChildrenRequest } from "../../../src/protocol/requests.ts";
+import type { ChildrenResult } from "../../../src/protocol/responses.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, finishRead, Member, text } from "../../support/state.ts";
 
@@ -23,7 +23,7 @@ interface Shown {
   readonly modRevision: number;
 }
 
-const shown = ({ entries }: LevelResult): Shown[] => entries.map((entry) => ({ ...entry, key: text(entry.key) }));
+const shown = ({ entries }: ChildrenResult): Shown[] => entries.map((entry) => ({ ...entry, key: text(entry.key) }));
 
 function slowLevel(keys: ReadonlyMap<string, number>, prefix: string, separator: string): Shown[] {
   const found = new Map<string, Shown>();
@@ -38,10 +38,10 @@ function slowLevel(keys: ReadonlyMap<string, number>, prefix: string, separator:
   return [...found.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
 }
 
-type Asked = Partial<LevelRequest> & Pick<LevelRequest, "prefix" | "separator">;
+type Asked = Partial<ChildrenRequest> & Pick<ChildrenRequest, "prefix" | "separator">;
 
-function read(member: Member, request: Asked, steps = 1_000): LevelResult {
-  const level: LevelRequest = { kind: "level", after: bytes(""), ...request };
+function read(member: Member, request: Asked, steps = 1_000): ChildrenResult {
+  const level: ChildrenRequest = { kind: "children", startAfter: bytes(""), ...request };
   checkLevel(level);
   return finishRead(member.machine.startLevel(level, 0), steps);
 }
@@ -73,7 +73,7 @@ describe("a level", () => {
             const paged: Shown[] = [];
             for (let more = true; more; ) {
               const last = paged.at(-1);
-              const page = read(member, { ...request, limit, after: bytes(last?.key ?? "") }, steps);
+              const page = read(member, { ...request, limit, startAfter: bytes(last?.key ?? "") }, steps);
               expect(page.entries.length).toBeLessThanOrEqual(limit);
               paged.push(...shown(page));
               more = page.more;
@@ -96,7 +96,7 @@ describe("a level", () => {
       }
       for (const key of ["a/1", "a/2", "big", "c"]) member.ask(put(key));
       const all = member.machine.startLevel(
-        { kind: "level", prefix: bytes(""), separator: bytes("/"), after: bytes("") },
+        { kind: "children", prefix: bytes(""), separator: bytes("/"), startAfter: bytes("") },
         0,
       );
       for (let slices = 1; ; slices++) {
@@ -125,7 +125,7 @@ describe("a level", () => {
 
   test("begins after the last entry of a page", () => {
     const from = (entry: string): Span =>
-      levelSpan({ kind: "level", prefix: bytes("x/"), separator: bytes("/"), after: bytes(entry) });
+      levelSpan({ kind: "children", prefix: bytes("x/"), separator: bytes("/"), startAfter: bytes(entry) });
     expect(from("x/a/")).toEqual({ ...spanOf(bytes("x/"), prefixEnd(bytes("x/"))), low: "x/a0" });
     expect(from("x/a")).toMatchObject({ low: "x/a\0" });
     expect(from("a")).toMatchObject({ low: "x/" });

@@ -37,7 +37,7 @@ import { Header, type KeyValue, type Member } from "../../../src/protocol/key-va
 import { REQUESTS as REQUEST_ROWS, RESULTS as RESULT_ROWS } from "../../../src/protocol/request-table.ts";
 import type { LeaderKey, Request, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Response, Result } from "../../../src/protocol/responses.ts";
-import type { WatchRequest, WatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { thrown } from "../../support/failure.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 
@@ -198,7 +198,7 @@ const RESULTS: Readonly<Record<string, Result>> = {
     session: 0xffff_ffff,
     bytes: value,
     isLast: false,
-    aboutBytes: 4_096,
+    estimatedBytes: 4_096,
     version: "1.2.3",
   },
   alarm: { kind: "alarm", alarms: [{ member: memberId(5n), alarm: "corrupt" }] },
@@ -259,7 +259,7 @@ const NEWS = {
   events: [],
 };
 
-const WATCH_RESPONSES: Readonly<Record<string, WatchResponse>> = {
+const WATCH_RESPONSES: Readonly<Record<string, WireWatchResponse>> = {
   created: { ...NEWS, header, created: true },
   "a refused creation": { ...NEWS, header, watchId: -1, created: true, canceled: true, cancelReason: "why" },
   "a compaction": {

@@ -17,7 +17,7 @@ function removed(start: ConfState, leads = false, by: "applied" | "informed" = "
   const warned: string[] = [];
   let ended: StoreError | undefined;
   const departure = new Departure({
-    ...{ self, name: "n1", clock, electionTimeoutMs: 1_000, heartbeatMs: 100 },
+    ...{ self, name: "n1", clock, electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 },
     log: { ...silent, warn: (_, message) => void warned.push(message) },
     conf: () => now.conf,
     leads: () => now.leads,

@@ -46,7 +46,7 @@ const restore = (disk: Disk, withoutUsers?: boolean) =>
     name: "n1",
     bootstrap: {
       kind: "static",
-      token: "new",
+      clusterToken: "new",
       members: [
         { name: "n1", peerUrl: "ws://127.0.0.1:1" },
         { name: "n2", peerUrl: "ws://127.0.0.1:2" },

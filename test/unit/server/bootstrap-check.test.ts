@@ -16,10 +16,10 @@ test("one that was killed before it had anything from its cluster starts again w
   });
   const join = { kind: "join", id: memberId(3n), clusterId: clusterId(5n), members } as const;
   const born = await world.settle(Server.open(host.boot(silent), { ...own, bootstrap: join }));
-  host.kill("cut");
+  host.kill("power loss");
   born.kill();
   const list = members.map(({ peerUrls }, i) => ({ name: `n${i + 1}`, peerUrl: peerUrls[0]! }));
-  const bootstrap = { kind: "static", token: "second", members: list } as const;
+  const bootstrap = { kind: "static", clusterToken: "second", members: list } as const;
   const again = await world.settle(Server.open(host.boot(silent), { ...own, bootstrap }));
   expect(again.id).toBe(born.id);
   again.kill();

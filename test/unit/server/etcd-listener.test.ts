@@ -10,7 +10,7 @@ import { FRONT_BYTES, framed, MessageDeframer, percentEncoded, timeoutOf } from 
 import { errorOf, refusalOf } from "../../../src/protocol/etcd/status.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
-import type { WatchResponse } from "../../../src/protocol/watch.ts";
+import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { Gateway } from "../../../src/server/etcd/gateway.ts";
 import { GrpcListener } from "../../../src/server/etcd/grpc-server.ts";
 import { callHandlers } from "../../../src/server/etcd/unary.ts";
@@ -191,7 +191,7 @@ test("replayed events are stamped with their last revision: clients go on from t
   });
   const news = { created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false, watchId: 0 };
   const header = { ...STAMP, revision: revision(900), raftTerm: term(1) };
-  const sent: WatchResponse[] = [];
+  const sent: WireWatchResponse[] = [];
   const service = serviceOf(new VirtualClock(), {
     watch: (outlet) => ({
       request: () => outlet.send({ ...news, header, events: [5, 7].map((at) => ({ type: "put", kv: kv(at) })) }),

@@ -35,9 +35,9 @@ test("leases come by id, page by page, or those that end first", async () => {
     return [...page.leases.map(({ id }) => id), page.more];
   };
   expect(await ids({ limit: 2 })).toEqual([3n, 5n, true]);
-  expect(await ids({ limit: 2, after: leaseId(5n) })).toEqual([9n, false]);
-  expect(await ids({ limit: 2, by: "end" })).toEqual([9n, 5n, true]);
-  await expect(ids({ by: "end", after: leaseId(5n) })).rejects.toMatchObject({ code: "INVALID_REQUEST" });
+  expect(await ids({ limit: 2, startAfter: leaseId(5n) })).toEqual([9n, false]);
+  expect(await ids({ limit: 2, by: "expiry" })).toEqual([9n, 5n, true]);
+  await expect(ids({ by: "expiry", startAfter: leaseId(5n) })).rejects.toMatchObject({ code: "INVALID_REQUEST" });
 });
 
 test("an answer stays small when keys are long, and the next page has the rest", async () => {
@@ -50,7 +50,7 @@ test("an answer stays small when keys are long, and the next page has the rest",
   }
   const page = await long.lease.details();
   expect([page.leases.map(({ id }) => id), page.more]).toEqual([ids.slice(0, 2), true]);
-  const rest = await long.lease.details({ after: ids[1] });
+  const rest = await long.lease.details({ startAfter: ids[1] });
   expect([rest.leases.map(({ id }) => id), rest.more]).toEqual([ids.slice(2), false]);
   await other.close();
 });
@@ -73,7 +73,7 @@ test("in a cluster the leader answers, whichever member is asked, also with more
   await Promise.all(granted);
   await ask("n1", { kind: "put", key: encodeUtf8("a"), value: encodeUtf8(""), lease: leaseId(2_500) });
   for (const name of cluster.servers.keys()) {
-    const { result } = await ask(name, { kind: "leases", by: "end", limit: 2 });
+    const { result } = await ask(name, { kind: "leases", by: "expiry", limit: 2 });
     expect(result).toMatchObject({
       more: true,
       leases: [{ id: 2_500n, keys: 1, key: encodeUtf8("a") }, { id: 2_499n }],

@@ -50,7 +50,7 @@ class Rig {
       },
       random: { next: () => 0, bytes: (length) => new Uint8Array(length).fill(++drawn < 3 ? 0x80 : drawn) },
       electionTimeoutMs: ELECTION_MS,
-      heartbeatMs: 100,
+      heartbeatIntervalMs: 100,
       replica: {
         get soft() {
           return rig.soft;

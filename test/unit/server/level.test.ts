@@ -8,8 +8,8 @@ const node = await openNode({}, afterAll);
 const client = await openClient({ endpoints: [node.clientUrl!] }, afterAll);
 for (const key of ["app", "app/", "app/a/1", "app/a/2", "app/b", "other/secret", "z"]) await client.put(key, "");
 
-async function names(of: Pick<Client, "level"> | ClientView, prefix: string, separator?: string): Promise<string[]> {
-  const { entries } = await (of as Client).level(prefix, { separator });
+async function names(of: Pick<Client, "children"> | ClientView, prefix: string, separator?: string): Promise<string[]> {
+  const { entries } = await (of as Client).children(prefix, { separator });
   return entries.map(({ key, isFolder, count }) => `${decodeUtf8(key)}${isFolder ? ` ${count}` : ""}`);
 }
 
@@ -23,15 +23,18 @@ test("a namespace shows only its own keys, without the prefix, page by page", as
   const app = client.namespace("app/");
   expect(await names(app, "")).toEqual(["a/ 2", "b"]);
   expect(await names(app, "a/")).toEqual(["a/1", "a/2"]);
-  const { entries, more } = await app.level("", { limit: 1 });
+  const { entries, more } = await app.children("", { limit: 1 });
   expect(more).toBe(true);
-  expect((await app.level("", { after: entries[0]!.key })).entries).toMatchObject([{ isFolder: false, count: 1 }]);
+  expect((await app.children("", { startAfter: entries[0]!.key })).entries).toMatchObject([
+    { isFolder: false, count: 1 },
+  ]);
 });
 
 test("the store as it was has its own tree", async () => {
   const { header } = await client.put("gone/1", "");
   await client.delete("gone/1");
-  const at = async (revision?: number): Promise<number> => (await client.level("gone/", { revision })).entries.length;
+  const at = async (revision?: number): Promise<number> =>
+    (await client.children("gone/", { revision })).entries.length;
   expect([await at(header.revision), await at()]).toEqual([1, 0]);
 });
 

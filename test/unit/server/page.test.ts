@@ -115,11 +115,11 @@ test("callers that do not take gzip get the page as plain text", async () => {
 type Ask = (client: Awaited<ReturnType<typeof connect>>) => Promise<unknown>;
 const ASKS: Readonly<Record<string, readonly [from: "status" | "read" | "edit" | "never", Ask]>> = {
   members: ["status", (client) => client.members.list()],
-  vitals: ["status", (client) => client.vitals()],
+  stats: ["status", (client) => client.stats()],
   alarms: ["status", (client) => client.alarms.list()],
   get: ["read", (client) => client.get("key")],
   "serializable get": ["read", (client) => client.get("key", { serializable: true })],
-  level: ["read", (client) => client.level("")],
+  level: ["read", (client) => client.children("")],
   "transaction of reads": ["read", (client) => client.txn().commit()],
   leases: ["read", (client) => client.lease.details()],
   watch: [

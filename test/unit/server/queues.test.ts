@@ -125,10 +125,10 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     await one.unlock();
     const { key } = await service;
     expect(await two.session.client.get(two.key)).toMatchObject({ count: 1 });
-    expect(two.token).toBeUndefined();
+    expect(two.fencingToken).toBeUndefined();
     await services(client).unlock(key);
     await recipe;
-    expect(two.token).toBeDefined();
+    expect(two.fencingToken).toBeDefined();
   });
 
   test("what a later call of the same lease has taken over, an earlier one does not take away", async () => {
@@ -236,7 +236,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
     await using session = await Session.open(client, { ttl: 60 });
     await using other = await Session.open(client, { ttl: 60 });
     const { leader } = await services(client).campaign("e", "service", { lease: session.lease });
-    const election = Election.resume(session, "e", { key: leader.key, token: leader.revision });
+    const election = Election.resume(session, "e", { key: leader.key, fencingToken: leader.revision });
     await election.proclaim("recipe");
     const waiting = new Election(other, "e");
     const elected = waiting.campaign("next");
@@ -290,13 +290,13 @@ describe("services of a cluster", () => {
       /** Without `isDeaf`, nothing that the follower sends arrives either. */
       cut: (isDeaf: boolean) => {
         for (const name of [leader!, near]) {
-          cluster.cut(name, far);
-          if (!isDeaf) cluster.cut(far, name);
+          cluster.partition(name, far);
+          if (!isDeaf) cluster.partition(far, name);
         }
       },
       heal: async () => {
         await world.runFor(8_000);
-        cluster.healCuts();
+        cluster.heal();
         await world.runFor(20_000);
       },
       held: async () => (await stage.settle(client.get(key))).kvs[0]?.createRevision,
@@ -373,7 +373,7 @@ describe("services of a cluster", () => {
         (answer) => answer.leader.lease,
         (error) => error.outcome,
       );
-    cluster.kill(stop, "stays");
+    cluster.kill(stop, "process");
     await world.until(
       () => cluster.names.some((n) => n !== stop && cluster.server(n)?.status().role === "leader"),
       30_000,

@@ -20,7 +20,7 @@ import { Story } from "../../support/story.ts";
 const QUOTA = 20_000;
 
 async function members(nodes: number, server: Partial<ServerOptions> = {}, memory: { memoryBytes?: number } = {}) {
-  const options = { nodes, server: { quotaBytes: QUOTA, flushIntervalMs: 100, ...server } };
+  const options = { nodes, server: { quotaBackendBytes: QUOTA, flushIntervalMs: 100, ...server } };
   const { cluster, world } = await new Story(testSeed(), options, memory).ready();
   await world.runFor(1_000);
   return {
@@ -122,7 +122,7 @@ describe("a member beyond its quota", () => {
   });
 
   test("what a compaction dropped is free soon, also where nothing else is written any more", async () => {
-    const c = await members(1, { quotaBytes: 0, flushIntervalMs: 3 });
+    const c = await members(1, { quotaBackendBytes: 0, flushIntervalMs: 3 });
     for (let round = 0; round < 30; round++) {
       const success = Array.from({ length: 100 }, (_, i) => put(`k${i}`, "v".repeat(20)));
       await c.ask({ kind: "txn", compare: [], success, failure: [] });
@@ -167,7 +167,7 @@ describe("a member beyond its quota", () => {
     await c.fill();
     await c.world.runFor(1_000);
     const { dbSizeInUse } = await c.status();
-    c.cluster.kill("n1", "cut");
+    c.cluster.kill("n1", "power loss");
     await c.world.runFor(100);
     c.cluster.start("n1");
     expect(await c.cluster.ready()).toBe(true);
@@ -191,7 +191,7 @@ describe("a member beyond its quota", () => {
   });
 
   test("is full when small keys take half of its memory, long before the quota, until they are forgotten", async () => {
-    const c = await members(1, { quotaBytes: 0 }, { memoryBytes: 512 << 10 });
+    const c = await members(1, { quotaBackendBytes: 0 }, { memoryBytes: 512 << 10 });
     const { id } = c.cluster.server("n1")!;
     let refused: unknown;
     for (let i = 0; i < 100 && refused === undefined; i++) {
@@ -214,11 +214,11 @@ describe("a member beyond its quota", () => {
   });
 
   test("an alarm goes with the member that raised it", async () => {
-    const c = await members(3, { quotaBytes: 0 });
+    const c = await members(3, { quotaBackendBytes: 0 });
     await c.world.runFor(6_000);
     const away = c.cluster.names.find((name) => name !== c.cluster.leader)!;
     const { id } = c.cluster.server(away)!;
-    c.cluster.kill(away, "cut");
+    c.cluster.kill(away, "power loss");
     await c.ask({ kind: "alarm", action: "activate", member: id, alarm: "nospace" });
     await c.world.runFor(5_000);
     expect((await c.refusal(put("a"))).code).toBe("NO_SPACE");
@@ -229,7 +229,7 @@ describe("a member beyond its quota", () => {
 
 describe("an alarm request", () => {
   test("asks for all, for one kind, or for nothing that it could mean", async () => {
-    const c = await members(1, { quotaBytes: -1 });
+    const c = await members(1, { quotaBackendBytes: -1 });
     const { id } = c.cluster.server("n1")!;
     expect((await c.status()).dbSizeQuota).toBe(0);
     expect((await c.ask({ kind: "alarm", action: "activate", member: id })).result.alarms).toEqual([]);
@@ -282,11 +282,11 @@ describe("QuotaKeeper", () => {
     [-1, Infinity],
     [1, 1],
     [9 * 1024 ** 3, 9 * 1024 ** 3],
-  ])("quotaBytes %d is %d", (given, quota) => {
+  ])("quotaBackendBytes %d is %d", (given, quota) => {
     expect(quotaOf(given)).toBe(quota);
   });
 
-  test.each([0.5, Number.NaN, Infinity, 2 ** 60])("quotaBytes %d is BAD_CONFIG", (given) => {
+  test.each([0.5, Number.NaN, Infinity, 2 ** 60])("quotaBackendBytes %d is BAD_CONFIG", (given) => {
     expect(() => quotaOf(given)).toThrow(expect.objectContaining({ code: "BAD_CONFIG" }));
   });
 
@@ -297,7 +297,7 @@ describe("QuotaKeeper", () => {
     const keeper = new QuotaKeeper({
       clock: world.clock,
       log: silent,
-      quotaBytes: 1_000,
+      quotaBackendBytes: 1_000,
       replica: {
         id: memberId(7),
         machine: member.machine,

@@ -64,7 +64,7 @@ test("a watch over HTTP hears of its member's death", async () => {
   expect(await world.until(() => heard.length === 1, 5_000)).toBe(true);
   await ask("n2", "/v3/kv/put", { key: "YQ==", value: "MQ==" });
   expect(await world.until(() => heard.length === 2, 5_000)).toBe(true);
-  members.kill("n1", "stays");
+  members.kill("n1", "process");
   expect(await world.until(() => heard.length === 3, 5_000)).toBe(true);
   expect(heard).toEqual([
     expect.stringContaining('"created"'),
@@ -87,7 +87,7 @@ test("renewals end when their member has lost its leader, for a caller who asked
     return heard;
   };
   const [strict, lax] = [await renew({ "grpc-metadata-hasleader": "true" }), await renew({})];
-  for (const name of ["n2", "n3"]) members.kill(name, "stays");
+  for (const name of ["n2", "n3"]) members.kill(name, "process");
   expect(await world.until(() => strict.length === 3, 60_000)).toBe(true);
   expect(strict.slice(1)).toEqual([expect.stringContaining("etcdserver: no leader"), "the end"]);
   expect(lax).toHaveLength(1);

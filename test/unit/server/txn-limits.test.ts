@@ -26,7 +26,7 @@ test("the limit of the member that received the transaction counts on all member
   const { story, ask } = await members({ server });
   const { cluster, world } = story;
   const restart = async (name: string, maxTxnKeys: number): Promise<void> => {
-    cluster.kill(name, "cut");
+    cluster.kill(name, "power loss");
     server.maxTxnKeys = maxTxnKeys;
     cluster.start(name);
     await story.ready();
@@ -56,8 +56,8 @@ test("the limit holds right after a restart, although another member is down", a
   const { story, ask } = await members({ server: { maxTxnKeys: 4 } });
   const { cluster, world } = story;
   expect(await ask("n1", txn(puts(5)))).toBe("done");
-  cluster.kill("n3", "stays");
-  cluster.kill("n1", "stays");
+  cluster.kill("n3", "process");
+  cluster.kill("n1", "process");
   cluster.start("n1");
   await world.until(() => cluster.server("n1") !== undefined, 10_000);
   expect(await ask("n1", txn([put("a"), all]))).toBe("TOO_MANY_KEYS");
@@ -87,7 +87,7 @@ test("while applying is stalled, /readyz and /health fail at once, and doctor na
   const probe = (path: string) => story.settle(healthAnswer(path, cluster.server("n1")!));
   const stalled = async (): Promise<unknown[]> => {
     const client = await story.settle(cluster.client(`doctor-${story.now}`));
-    const { members } = await story.settle(client.vitals());
+    const { members } = await story.settle(client.stats());
     await story.settle(client.close());
     return findings(members).flatMap(({ id, member }) => (id === "ApplyStalled" ? [member] : []));
   };

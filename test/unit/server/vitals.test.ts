@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { named } from "../../../src/health/stats.ts";
-import type { VitalsResult } from "../../../src/protocol/responses.ts";
+import type { StatsResult } from "../../../src/protocol/responses.ts";
 import { Ring } from "../../../src/server/metrics/stats.ts";
 import { Cluster } from "../../support/scrapes.ts";
 
@@ -15,8 +15,8 @@ describe("the vitals of a cluster", () => {
 
   async function ask(name: string, pastMs?: number) {
     const server = cluster.servers.get(name)!;
-    const { result } = await world.settle(server.handle({ kind: "vitals", pastMs }, { timeoutMs: 5_000 }));
-    return named(result as VitalsResult);
+    const { result } = await world.settle(server.handle({ kind: "stats", pastMs }, { timeoutMs: 5_000 }));
+    return named(result as StatsResult);
   }
 
   test("come from all members, whichever is asked", async () => {
@@ -56,10 +56,10 @@ describe("the vitals of a cluster", () => {
 test("a network disk without an end does not keep a member from answering", async () => {
   const cluster = new Cluster();
   await cluster.open({ process: { diskBytes: 2 ** 63, diskFreeBytes: 2 ** 63 } });
-  const answering = cluster.servers.get("n1")!.handle({ kind: "vitals" }, { timeoutMs: 5_000 });
+  const answering = cluster.servers.get("n1")!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
   const { result } = await cluster.world.settle(answering);
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
-  const members = named(result as VitalsResult);
+  const members = named(result as StatsResult);
   expect(members.map(({ error }) => error)).toEqual([undefined, undefined, undefined]);
   for (const { now } of members) expect(now!.diskBytes).toBeGreaterThan(8e15);
 });

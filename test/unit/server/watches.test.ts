@@ -4,7 +4,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
 import type { WatchReceiver, WatchStream, WatchStreamOptions } from "../../../src/protocol/channel.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { WatchRequest, WatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { testSeed } from "../../support/seed.ts";
 import { Story } from "../../support/story.ts";
@@ -38,7 +38,7 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}) {
 
 class Heard {
   readonly stream: WatchStream;
-  news: WatchResponse[] = [];
+  news: WireWatchResponse[] = [];
   error: StoreError | undefined;
 
   constructor(open: (receiver: WatchReceiver) => WatchStream) {
@@ -57,7 +57,7 @@ class Heard {
     this.stream.request({ kind: "create", key: encodeUtf8(key), ...more });
   }
 
-  take(): WatchResponse[] {
+  take(): WireWatchResponse[] {
     return this.news.splice(0);
   }
 }
@@ -137,7 +137,7 @@ describe("a stream that requires a leader", () => {
     await world.runFor(ELECTION_MS / 2);
     const heard = await at.watch(follower, { requireLeader: true });
     heard.create("a");
-    cluster.healCuts();
+    cluster.heal();
     await at.put("a");
     await world.runFor(3 * ELECTION_MS);
     expect(heard.error).toBeUndefined();
@@ -163,7 +163,7 @@ describe("a stream that requires a leader", () => {
     const at = await members(3);
     const heard = await at.watch(at.follower, { requireLeader: true });
     heard.create("a");
-    at.cluster.kill(at.cluster.leader!, "stays");
+    at.cluster.kill(at.cluster.leader!, "process");
     expect(await at.world.until(() => at.cluster.leader !== undefined, 30_000)).toBe(true);
     await at.put("a");
     await at.world.runFor(500);
@@ -179,7 +179,7 @@ describe("a stream ends", () => {
     heard.create("a");
     const server = at.cluster.server(at.follower)!;
     const channel = server.channel();
-    await at.world.settle(server.close({ handOver: false }));
+    await at.world.settle(server.close({ transferLeadership: false }));
     await at.world.runFor(10);
     expect(heard.error).toMatchObject({ code: "STOPPED" });
     const late = new Heard((receiver) => channel.watch(receiver));
@@ -207,7 +207,7 @@ describe("a snapshot takes the state's place (B51)", () => {
     }
     if (compactAt !== undefined) await at.handle({ kind: "compact", revision: compactAt });
     await at.world.runFor(1_000);
-    at.cluster.healCuts();
+    at.cluster.heal();
     const server = at.cluster.server(at.follower)!;
     expect(
       await at.world.until(() => server.measured().status.snapshotsInstalled > 0 && at.cluster.converged, 60_000),

@@ -703,7 +703,7 @@ describe(`long values (seed ${seed})`, () => {
     const place = first.put(value, checksum(value));
     await first.write();
     await first.close();
-    const openFiles = async (): Promise<string[]> => {
+    const openFds = async (): Promise<string[]> => {
       const names = await readdir("/proc/self/fd");
       const files = await Promise.all(names.map((name) => readlink(`/proc/self/fd/${name}`).catch(() => "")));
       return files.filter((file) => file.startsWith(root));
@@ -712,10 +712,10 @@ describe(`long values (seed ${seed})`, () => {
     values.forget();
     values.hold(place, 1);
     expect(values.read(place)).toEqual(value);
-    expect(await openFiles()).toHaveLength(1);
+    expect(await openFds()).toHaveLength(1);
     values.drop(place);
     await values.sweep();
-    expect(await openFiles()).toEqual([]);
+    expect(await openFds()).toEqual([]);
     // The log hands over a segment after somebody has read from it.
     const database = await options.disk.openDatabase("wal/1", { create: true });
     values.began(1, database);
@@ -724,14 +724,14 @@ describe(`long values (seed ${seed})`, () => {
     const logged = { ...values.find(value)!, crc: checksum(value) };
     values.hold(logged, 2);
     // LevelDB has this log open too.
-    const logs = async (): Promise<string[]> => (await openFiles()).filter((file) => file.endsWith(".log"));
+    const logs = async (): Promise<string[]> => (await openFds()).filter((file) => file.endsWith(".log"));
     while ((await logs()).length < 2) expect(values.read(logged)).toEqual(value);
     expect(await values.filled(1, value.length)).toBe(true);
     await database.close();
     expect(values.released(1, undefined)).toBe(false);
     values.drop(logged);
     await values.sweep();
-    expect(await openFiles()).toEqual([]);
+    expect(await openFds()).toEqual([]);
     await values.close();
   });
 

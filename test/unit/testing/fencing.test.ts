@@ -2,35 +2,35 @@ import { describe, expect, test } from "vitest";
 import {
   type Contention,
   checkFencing,
-  type Effect,
+  type FencedWrite,
   type Tenure,
   unguardedOverlaps,
 } from "../../../src/testing/checkers/fencing.ts";
 import { broken } from "../../support/verdicts.ts";
 
 const tenure = (holder: string, token: number, from: number, until: number, more: Partial<Tenure> = {}): Tenure => ({
-  ...{ holder, token, from, until, deadline: Infinity, lost: false },
+  ...{ holder, fencingToken: token, from, until, deadline: Infinity, lost: false },
   ...more,
 });
-const effect = (id: string, token: number, outcome: Effect["outcome"] = "landed"): Effect => ({
-  ...{ id, token, outcome },
+const effect = (id: string, token: number, outcome: FencedWrite["outcome"] = "committed"): FencedWrite => ({
+  ...{ id, fencingToken: token, outcome },
   holder: "a",
 });
 
 /** Two turns, three effects; the first holder was stopped past its deadline while the second began. */
 const GOOD: Contention = {
   tenures: [tenure("a", 5, 0, 900, { deadline: 300, lost: true }), tenure("b", 7, 400, 700)],
-  effects: [
+  writes: [
     effect("1", 5),
     effect("2", 5, "refused"),
     effect("3", 7),
     effect("4", 7, "unknown"),
     effect("5", 7, "unknown"),
   ],
-  landed: [
-    { revision: 10, token: 5, id: "1" },
-    { revision: 12, token: 7, id: "3" },
-    { revision: 13, token: 7, id: "5" },
+  committed: [
+    { revision: 10, fencingToken: 5, id: "1" },
+    { revision: 12, fencingToken: 7, id: "3" },
+    { revision: 13, fencingToken: 7, id: "5" },
   ],
   pauses: [{ holder: "a", from: 200, until: 900 }],
 };
@@ -54,31 +54,31 @@ describe("checkFencing", () => {
   const bad: readonly (readonly [string, Partial<Contention>, string, string])[] = [
     [
       "an old holder's effect after a new one's",
-      { landed: [GOOD.landed[1]!, { revision: 14, token: 5, id: "1" }, GOOD.landed[2]!] },
+      { committed: [GOOD.committed[1]!, { revision: 14, fencingToken: 5, id: "1" }, GOOD.committed[2]!] },
       "no effect of an older token lands late",
       "effect 1 of token 5 landed at revision 14, after 3 of token 7",
     ],
     [
       "an acknowledged effect that is gone",
-      { landed: GOOD.landed.slice(1) },
+      { committed: GOOD.committed.slice(1) },
       "effects match their answers",
       "effect 1 was acknowledged, but did not land",
     ],
     [
       "a refused effect that landed",
-      { landed: [GOOD.landed[0]!, { revision: 11, token: 5, id: "2" }, ...GOOD.landed.slice(1)] },
+      { committed: [GOOD.committed[0]!, { revision: 11, fencingToken: 5, id: "2" }, ...GOOD.committed.slice(1)] },
       "effects match their answers",
       "effect 2 was refused, but landed",
     ],
     [
       "an effect that landed twice",
-      { landed: [...GOOD.landed, { revision: 14, token: 7, id: "5" }] },
+      { committed: [...GOOD.committed, { revision: 14, fencingToken: 7, id: "5" }] },
       "effects match their answers",
       "effect 5 landed 2 times",
     ],
     [
       "an effect of nobody",
-      { landed: [...GOOD.landed, { revision: 14, token: 7, id: "9" }] },
+      { committed: [...GOOD.committed, { revision: 14, fencingToken: 7, id: "9" }] },
       "effects match their answers",
       "revision 14 holds effect 9, which nobody asked for",
     ],

@@ -9,9 +9,9 @@ describe("Nemesis", () => {
     return {
       names: ["n1", "n2", "n3"],
       leader: "n2",
-      cut: (from, to) => log.push(`cut ${from} ${to}`),
-      healCuts: () => log.push("heal"),
-      trouble: (trouble) => log.push(`trouble ${JSON.stringify(trouble)}`),
+      partition: (from, to) => log.push(`cut ${from} ${to}`),
+      heal: () => log.push("heal"),
+      setLinkFaults: (trouble) => log.push(`trouble ${JSON.stringify(trouble)}`),
       kill: (name, power) => log.push(`kill ${name} ${power}`),
       start: (name) => log.push(`start ${name}`),
       stallDisk: (name, stalled) => log.push(`stall ${name} ${stalled}`),
@@ -20,9 +20,9 @@ describe("Nemesis", () => {
       fillDisk: (name, full) => log.push(`fill ${name} ${full}`),
       setClock: (name, rate, jumpMs) => log.push(`clock ${name} ${rate} ${jumpMs}`),
       compact: () => log.push("compact"),
-      damage: (name) => `${log.push(`damage ${name}`)}`,
+      corruptDisk: (name) => `${log.push(`damage ${name}`)}`,
       replace: async (name) => void log.push(`replace ${name}`),
-      visit: async (stayMs) => void log.push(`visit ${stayMs}`),
+      addTemporaryMember: async (durationMs) => void log.push(`visit ${durationMs}`),
       crashCandidate: async () => log.push("crash candidate") > 0,
     };
   }

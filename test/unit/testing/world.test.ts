@@ -58,12 +58,12 @@ describe("SimulatedWorld", () => {
   test("a killed host falls silent, its clock too, and its peers see the connection end", async () => {
     let beats = 0;
     const { seen } = await echo(4, (world) => {
-      world.clock.after(50, () => world.host("b").kill("cut"));
+      world.clock.after(50, () => world.host("b").kill("power loss"));
       const c = world.host("c").boot();
       c.clock.every(10, () => {
         beats++;
       });
-      world.clock.after(35, () => world.host("c").kill("stays"));
+      world.clock.after(35, () => world.host("c").kill("process"));
     });
     expect(seen.at(-1)).toBe("closed");
     expect(beats).toBe(3);
@@ -114,10 +114,10 @@ test("a change of members goes on when the leader is killed in the middle of it"
   const cluster = new SimulatedCluster(world, { nodes: 3 });
   for (const name of cluster.names) cluster.start(name);
   await cluster.ready();
-  const visit = cluster.visit(0);
+  const visit = cluster.addTemporaryMember(0);
   await world.runFor(0.1); // the leader has the request, and waits for a follower
   const { leader } = cluster;
-  cluster.kill(leader!, "stays");
+  cluster.kill(leader!, "process");
   await world.runFor(5_000);
   cluster.start(leader!);
   await world.settle(visit, 60_000);

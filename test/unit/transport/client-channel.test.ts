@@ -39,8 +39,8 @@ async function greetedWith(
     }),
   );
   onTestFinished(() => {
-    world.host("server").kill("stays");
-    world.host("client").kill("stays");
+    world.host("server").kill("process");
+    world.host("client").kill("process");
   });
   const connecting = client.network
     .dial(URL, { maxFrameBytes: 1 << 20, timeoutMs: 1_000 })

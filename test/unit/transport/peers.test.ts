@@ -508,7 +508,7 @@ describe("PeerMesh: connections that end", () => {
   test("a killed member is seen to be gone at once, and a newer run is connected anew", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
-    town.host("m2").kill("stays");
+    town.host("m2").kill("process");
     await town.run(20);
     expect(one.mesh.connected(two.id)).toBe(false);
     expect(one.events.at(-1)).toBe("down m2 connection lost: the other side died");
@@ -963,7 +963,7 @@ describe("PeerMesh: strangers and damage", () => {
         else if (what === 4) network.cut(from, to);
         else if (what === 5) network.heal(from, to);
         else {
-          town.host(from).kill("stays");
+          town.host(from).kill("process");
           await start(from);
         }
         talk();

@@ -5,7 +5,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import type { ServedWatch, WatchOutlet, WatchReceiver, WatchStreamOptions } from "../../../src/protocol/channel.ts";
 import { decodeError, encodeClientHello, encodeWatchRequest } from "../../../src/protocol/codec.ts";
-import type { WatchRequest, WatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
 import { type RawConnection, Rig, type RigOptions, STAMP } from "../../support/client-rig.ts";
 import { NO_NEWS } from "../../support/service.ts";
@@ -23,7 +23,7 @@ class Served {
     this.options = options;
   }
 
-  send(more: Partial<WatchResponse> = {}): void {
+  send(more: Partial<WireWatchResponse> = {}): void {
     this.outlet.send({
       ...NO_NEWS,
       header: { ...STAMP, revision: revision(5), raftTerm: term(2) },
@@ -45,11 +45,11 @@ class Served {
 }
 
 class Heard implements WatchReceiver {
-  readonly news: WatchResponse[] = [];
+  readonly news: WireWatchResponse[] = [];
   bytes = 0;
   error: StoreError | undefined;
 
-  receive(response: WatchResponse, bytes: number): void {
+  receive(response: WireWatchResponse, bytes: number): void {
     this.news.push(response);
     this.bytes += bytes;
   }

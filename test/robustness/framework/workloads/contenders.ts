@@ -9,7 +9,7 @@ import { Mutex } from "../../../../src/concurrency/mutex.ts";
 import { Session } from "../../../../src/concurrency/session.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
 import type { Compare, LeaderKey } from "../../../../src/protocol/requests.ts";
-import type { Effect, LandedEffect, Pause, Tenure } from "../../../../src/testing/checkers/fencing.ts";
+import type { CommittedWrite, FencedWrite, Pause, Tenure } from "../../../../src/testing/checkers/fencing.ts";
 import type { Observation } from "../checkers/observations.ts";
 import { Workload } from "./workload.ts";
 
@@ -43,21 +43,24 @@ const WORK_MS = 200;
 /** The longest pause of a contender. */
 const STOP_MS = 8_000;
 
-/** Each guarded write of a holder (`Effect`) overwrites this key. So the key's history shows their order. */
+/** Each guarded write of a holder (`FencedWrite`) overwrites this key. So the key's history shows their order. */
 function effectKey(kind: ContenderOptions["kind"]): string {
   return `effect/${kind}`;
 }
 
 /** Reads the effects that are in the store, in the order of their revisions. */
-export async function landedEffects(client: Client, kind: ContenderOptions["kind"]): Promise<readonly LandedEffect[]> {
-  const landed: LandedEffect[] = [];
+export async function landedEffects(
+  client: Client,
+  kind: ContenderOptions["kind"],
+): Promise<readonly CommittedWrite[]> {
+  const landed: CommittedWrite[] = [];
   let revision: number | undefined;
   for (;;) {
     const { kvs } = await client.get(effectKey(kind), { revision });
     const kv = kvs[0];
     if (kv === undefined) break;
     const [token = "", id = ""] = kv.text().split(" ");
-    landed.push({ revision: kv.modRevision, token: Number(token), id });
+    landed.push({ revision: kv.modRevision, fencingToken: Number(token), id });
     if (kv.version === 1) break;
     revision = kv.modRevision - 1;
   }
@@ -76,7 +79,7 @@ interface Turn {
 /** Clients that contend for one lock or one election. Some crash, and some are paused for longer than their TTL. */
 export class ContenderWorkload extends Workload {
   readonly tenures: Tenure[] = [];
-  readonly effects: Effect[] = [];
+  readonly effects: FencedWrite[] = [];
   readonly pauses: Pause[] = [];
   readonly observed: Record<string, Observation[]> = {};
   readonly proclaimed: Set<string> = new Set([END]);
@@ -173,7 +176,14 @@ export class ContenderWorkload extends Workload {
     const { clock } = client.host;
     const token = turn.token!;
     const holder = this.#holder(contender);
-    const tenure: Tenure = { holder, token, from: world.now(), until: Infinity, deadline: Infinity, lost: false };
+    const tenure: Tenure = {
+      holder,
+      fencingToken: token,
+      from: world.now(),
+      until: Infinity,
+      deadline: Infinity,
+      lost: false,
+    };
     this.tenures.push(tenure);
     this.turns[contender]! += 1;
     note("turn begins", `${holder} token ${token}`);
@@ -187,10 +197,10 @@ export class ContenderWorkload extends Workload {
     // A careless holder still writes after it has lost the lock. Only its guard protects the data then.
     const careless = random() < 0.3;
     for (let n = randomInt(random, 1, 5); n > 0 && (careless || tenure.until === Infinity); n--) {
-      const effect: Effect = {
+      const effect: FencedWrite = {
         id: `${contender}.${this.effects.length}`,
         holder,
-        token,
+        fencingToken: token,
         outcome: "unknown",
       };
       this.effects.push(effect);
@@ -201,7 +211,7 @@ export class ContenderWorkload extends Workload {
           .then(op.put(this.#effectKey, `${token} ${effect.id}`))
           .commit(),
       );
-      if ("value" in done) effect.outcome = done.value.succeeded ? "landed" : "refused";
+      if ("value" in done) effect.outcome = done.value.succeeded ? "committed" : "refused";
       else if (done.error?.outcome === "rejected") effect.outcome = "rejected";
       await sleep(clock, random() * WORK_MS);
       if (random() < 0.3) await this.call(() => turn.busy());
@@ -227,7 +237,7 @@ export class ContenderWorkload extends Workload {
     return {
       enter: (options) => election.campaign(value(), options),
       get token() {
-        return election.token;
+        return election.fencingToken;
       },
       guard: () => election.isLeader(),
       busy: () => election.proclaim(value(), { timeoutMs: CALL_MS }),
@@ -331,7 +341,7 @@ function lockTurn(session: Session, name: string): Turn {
   return {
     enter: (options) => mutex.lock(options),
     get token() {
-      return mutex.token;
+      return mutex.fencingToken;
     },
     guard: () => mutex.isOwner(),
     busy: async () => {},

@@ -1,9 +1,9 @@
 /** Runs the steps that hold a lock, a leadership or a registered key, and checks their guarantees. */
 import { StoreError } from "../../../../src/base/errors.ts";
 import { Election } from "../../../../src/concurrency/election.ts";
-import { present } from "../../../../src/concurrency/ephemeral-key.ts";
+import { putEphemeral } from "../../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../../src/concurrency/initialize-once.ts";
-import { lead, takeLock, withLock } from "../../../../src/concurrency/lock.ts";
+import { acquireLock, withLeadership, withLock } from "../../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../../src/concurrency/mutex.ts";
 import { Session } from "../../../../src/concurrency/session.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
@@ -61,14 +61,14 @@ export class Holders {
       if (throws) throw OWN_ERROR;
     };
     if (api === "withLock" || api === "lead") {
-      await (api === "lead" ? lead : withLock)(client, "lock", job, { ...options, ttl: TTL }).catch(
+      await (api === "lead" ? withLeadership : withLock)(client, "lock", job, { ...options, ttl: TTL }).catch(
         (error: unknown) => {
           scene.require(!hasRun || !isRejected(error), `${api} says "rejected" although its function has run`);
           throw error;
         },
       );
-    } else if (api === "takeLock") {
-      await using lock = await takeLock(client, "lock", { ...options, ttl: TTL });
+    } else if (api === "acquireLock") {
+      await using lock = await acquireLock(client, "lock", { ...options, ttl: TTL });
       await job(lock);
     } else {
       await using session = await Session.open(client, { ...options, ttl: TTL });
@@ -86,7 +86,7 @@ export class Holders {
     await initializeOnce(
       machine.client,
       "once",
-      async ({ signal, token }) => {
+      async ({ signal, fencingToken: token }) => {
         this.#acquired("once", machine, { signal, token });
         const recorded = marker();
         // A run that has lost its lock at once can begin after the record of a later run. `isOwner()` stops its writes.
@@ -111,7 +111,7 @@ export class Holders {
   async present(machine: Machine, { closeAfterMs, setAfterMs, limit }: PresentStep, id: number): Promise<void> {
     const scene = this.#scene;
     const key = `services/${id}`;
-    const here = await present(machine.client, key, "first", { ...scene.optionsOf(machine, limit), ttl: TTL });
+    const here = await putEphemeral(machine.client, key, "first", { ...scene.optionsOf(machine, limit), ttl: TTL });
     const setting =
       setAfterMs === undefined ? undefined : sleep(machine.clock, setAfterMs).then(() => here.set("second"));
     const closing =

@@ -50,7 +50,7 @@ export async function runProgram(steps: readonly Step[], seed: number): Promise<
     if (violations.length > 0) throw new Violation(violations[0]);
   } finally {
     for (const client of [operator, ...machines.map((machine) => machine.client)]) await client.close();
-    for (const name of cluster.names) cluster.kill(name, "stays");
+    for (const name of cluster.names) cluster.kill(name, "process");
   }
 }
 
@@ -130,7 +130,7 @@ async function inject(scene: Scene, machine: Machine, { fault, member, ms }: Fau
     "partition link": () => partition(machine.name, [name]),
     "pause client": () => scene.pause(machine.name),
     "crash member": () => {
-      cluster.kill(name, "cut");
+      cluster.kill(name, "power loss");
       return () => cluster.start(name);
     },
   }[fault]();

@@ -20,7 +20,7 @@ export interface StmStep {
 
 export interface HoldStep {
   readonly kind: "hold";
-  readonly api: "withLock" | "takeLock" | "lead" | "Mutex" | "Election";
+  readonly api: "withLock" | "acquireLock" | "lead" | "Mutex" | "Election";
   readonly holdMs: number;
   readonly throws: boolean;
   readonly limit: Limit;
@@ -104,7 +104,7 @@ const wide: fc.Arbitrary<Action> = fc.record({ kind: kind("wide stm") });
 const compact: fc.Arbitrary<Action> = fc.record({ kind: kind("compact") });
 const hold: fc.Arbitrary<Action> = fc.record({
   kind: kind("hold"),
-  api: fc.constantFrom("withLock", "takeLock", "lead", "Mutex", "Election"),
+  api: fc.constantFrom("withLock", "acquireLock", "lead", "Mutex", "Election"),
   holdMs: fc.oneof(time, fc.constant(8_000)),
   throws: seldom,
   limit,
