@@ -102,7 +102,7 @@ async function fill(client: Client): Promise<void> {
 }
 
 /** Answers themselves are looked at, so that nothing of a call can be left out. */
-async function measure(what: string, underWay: number, get: (key: string) => Promise<Found>): Promise<void> {
+async function measure(what: string, inFlight: number, get: (key: string) => Promise<Found>): Promise<void> {
   const keys = Array.from({ length: KEYS }, (_, i) => keyOf(i));
   const loop = async (first: number, until: number): Promise<number> => {
     let ops = 0;
@@ -116,7 +116,7 @@ async function measure(what: string, underWay: number, get: (key: string) => Pro
     return ops;
   };
   const all = (until: number): Promise<number[]> =>
-    Promise.all(Array.from({ length: underWay }, (_, i) => loop((i * 101) % KEYS, until)));
+    Promise.all(Array.from({ length: inFlight }, (_, i) => loop((i * 101) % KEYS, until)));
   await all(performance.now() + Math.min(500, seconds * 200));
   const begun = performance.now();
   const ops = (await all(begun + seconds * 1_000)).reduce((sum, own) => sum + own, 0);

@@ -80,15 +80,15 @@ function follow(): void {
 async function lead(): Promise<void> {
   const others = await Promise.all(ports.slice(1).map(dial));
   type Burst = { readonly answers: Map<WebSocket, number[]>; written: number };
-  const underWay = new Map<number, Burst>();
+  const inFlight = new Map<number, Burst>();
   let waiting: [WebSocket, Put[]][] = [];
   let sequence = 0;
   let writing = false;
 
   const settle = (id: number): void => {
-    const burst = underWay.get(id);
+    const burst = inFlight.get(id);
     if (burst === undefined || ++burst.written < 2) return;
-    underWay.delete(id);
+    inFlight.delete(id);
     for (const [socket, ids] of burst.answers) socket.send(pack(ids));
   };
   const turn = async (): Promise<void> => {
@@ -103,7 +103,7 @@ async function lead(): Promise<void> {
         answers.set(socket, ids);
       }
       const id = (sequence = (sequence + 1) >>> 0);
-      underWay.set(id, { answers, written: 0 });
+      inFlight.set(id, { answers, written: 0 });
       const bursts = taken.map(([, puts]) => puts);
       const packed = pack(bursts);
       const frame = Buffer.allocUnsafe(4 + packed.length);

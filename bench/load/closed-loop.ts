@@ -333,10 +333,10 @@ class Window {
 
 /** Puts through every member in turn. Each line on the input is a question: how long until a put, begun now, is acknowledged? */
 async function failOver(of: (i: number) => Store): Promise<void> {
-  let askedAt: number | undefined;
+  let requestedAt: number | undefined;
   const lines = createInterface({ input: process.stdin });
   lines.on("line", () => {
-    askedAt = performance.now();
+    requestedAt = performance.now();
   });
   lines.once("close", () => {
     stopped = true;
@@ -349,9 +349,9 @@ async function failOver(of: (i: number) => Store): Promise<void> {
       .put(keyOf(fresh++), value())
       .then(
         () => {
-          if (askedAt === undefined || begun < askedAt) return;
-          process.stdout.write(`${JSON.stringify({ ms: performance.now() - askedAt })}\n`);
-          askedAt = undefined;
+          if (requestedAt === undefined || begun < requestedAt) return;
+          process.stdout.write(`${JSON.stringify({ ms: performance.now() - requestedAt })}\n`);
+          requestedAt = undefined;
         },
         () => {},
       );

@@ -2,7 +2,7 @@
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
-import { LongRecord, type RevisionRecord } from "../../src/base/large-record.ts";
+import { LargeRecord, type RevisionRecord } from "../../src/base/large-record.ts";
 import { Node } from "../../src/node/node.ts";
 import { decodeRequest, decodeResponse, encodeRequest, encodeResponse } from "../../src/protocol/codec.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
@@ -13,7 +13,7 @@ import type { Append } from "../../src/raft/message.ts";
 import { Raft } from "../../src/raft/raft.ts";
 import type { Envelope } from "../../src/state-machine/command.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../src/state-machine/entry-codec.ts";
-import { type Machine, MachineLoader } from "../../src/state-machine/state-machine.ts";
+import { type StateMachine, StateMachineLoader } from "../../src/state-machine/state-machine.ts";
 import type { StateStore } from "../../src/state-machine/state-store.ts";
 
 interface HotPath {
@@ -45,43 +45,43 @@ function memoryState(): StateStore {
   const records = new Map<string, Uint8Array>();
   // By numbers, as the state backend does: a name for each would be dearer than what is measured.
   const revisions = new Map<number, RevisionRecord>();
-  const placeOf = (main: number, sub: number): number => main * 256 + sub;
+  const slotOf = (main: number, sub: number): number => main * 256 + sub;
   const name = (key: Uint8Array): string => String.fromCharCode(...key);
   return {
     read: (key) => records.get(name(key)),
     write: (key, value) => void records.set(name(key), value),
-    readRevision: (main, sub) => revisions.get(placeOf(main, sub)),
+    readRevision: (main, sub) => revisions.get(slotOf(main, sub)),
     readRevisionHead: (main, sub) => {
-      const record = revisions.get(placeOf(main, sub));
-      return record instanceof LongRecord ? record.head : record;
+      const record = revisions.get(slotOf(main, sub));
+      return record instanceof LargeRecord ? record.head : record;
     },
-    writeRevision: (main, sub, record) => void revisions.set(placeOf(main, sub), record),
+    writeRevision: (main, sub, record) => void revisions.set(slotOf(main, sub), record),
     checksum: (bytes) => crc32(bytes),
-    dropRevision: (main, sub) => void revisions.delete(placeOf(main, sub)),
+    dropRevision: (main, sub) => void revisions.delete(slotOf(main, sub)),
     delete: (key) => void records.delete(name(key)),
   };
 }
 
-function newMachine(): Machine {
-  return new MachineLoader(new Uint8Array(8)).finish({
+function newMachine(): StateMachine {
+  return new StateMachineLoader(new Uint8Array(8)).finish({
     store: memoryState(),
     applied: { index: logIndex(0), term: term(0) },
   });
 }
 
-function apply(machine: Machine, envelope: Envelope): void {
+function apply(machine: StateMachine, envelope: Envelope): void {
   const index = logIndex(machine.applied.index + 1);
-  machine.begin({ index, term: term(1), data: VALUE, envelopes: [envelope], wanted: () => true });
+  machine.begin({ index, term: term(1), data: VALUE, envelopes: [envelope], isAwaited: () => true });
   machine.step(1_000);
 }
 
-function filled(): Machine {
+function filled(): StateMachine {
   const machine = newMachine();
   for (let i = 0; i < KEYS; i++) apply(machine, envelopeOf(putOf(i)));
   return machine;
 }
 
-function range(machine: Machine, request: RangeRequest): void {
+function range(machine: StateMachine, request: RangeRequest): void {
   const read = machine.startRange(request);
   while (read.step(10_000) === undefined);
   read.close();
@@ -142,7 +142,7 @@ function group(): (batch: number) => void {
     settle();
     for (const core of cores) {
       const { applied, base } = core.status();
-      if (applied - base.index > 1_000) core.release(logIndex(applied));
+      if (applied - base.index > 1_000) core.compact(logIndex(applied));
     }
   };
 }

@@ -3,12 +3,12 @@ import type { Permission } from "../protocol/permission.ts";
 import { spanOf } from "../protocol/range.ts";
 import { Ranges } from "./ranges.ts";
 
-export interface Permitted {
+export interface PermittedRanges {
   readonly read: Ranges;
   readonly write: Ranges;
 }
 
-export function joined(permissions: readonly Permission[]): Permitted {
+export function mergePermissions(permissions: readonly Permission[]): PermittedRanges {
   const spansExcept = (type: Permission["type"]) =>
     permissions.filter((one) => one.type !== type).map(({ key, rangeEnd }) => spanOf(key, rangeEnd));
   return { read: new Ranges(spansExcept("write")), write: new Ranges(spansExcept("read")) };

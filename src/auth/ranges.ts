@@ -1,4 +1,4 @@
-/** A set of key ranges. Adjacent and overlapping ranges are merged, so that `cover` needs only one binary search. */
+/** A set of key ranges. Adjacent and overlapping ranges are merged, so that `covers` needs only one binary search. */
 import { compareBytes, fromByteString } from "../base/bytes.ts";
 import { isOneKey, type Span, spanOf, TOP } from "../protocol/range.ts";
 
@@ -30,8 +30,8 @@ export class Ranges {
    * Whether the set contains every key from `key` to `rangeEnd`. If that range is empty, `key` must still be in the
    * set.
    */
-  cover(key: Uint8Array, rangeEnd?: Uint8Array): boolean {
-    const at = this.#lastFrom(key);
+  covers(key: Uint8Array, rangeEnd?: Uint8Array): boolean {
+    const at = this.#floorIndex(key);
     if (at < 0) return false;
     const to = this.#to[at];
     if (to !== undefined && compareBytes(key, to) >= 0) return false;
@@ -39,10 +39,10 @@ export class Ranges {
   }
 
   /** The parts of a span that are in the set, ascending. */
-  within({ low, high }: Span): Span[] {
+  intersect({ low, high }: Span): Span[] {
     const parts: Span[] = [];
     for (
-      let at = Math.max(0, this.#lastFrom(fromByteString(low)));
+      let at = Math.max(0, this.#floorIndex(fromByteString(low)));
       at < this.#lows.length && this.#lows[at]! < high;
       at++
     ) {
@@ -54,7 +54,7 @@ export class Ranges {
   }
 
   /** The index of the last range that begins at or before `key`; -1 if there is none. */
-  #lastFrom(key: Uint8Array): number {
+  #floorIndex(key: Uint8Array): number {
     let from = 0;
     let to = this.#from.length;
     while (from < to) {

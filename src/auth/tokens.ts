@@ -11,7 +11,7 @@ import type { ClusterId } from "../base/ids.ts";
 /** HMAC-SHA-256. */
 export type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array;
 
-export interface TokenContent {
+export interface TokenClaims {
   /** User numbers and password numbers are never reused. */
   readonly number: number;
   readonly passwordNumber: number;
@@ -19,16 +19,16 @@ export interface TokenContent {
   readonly expiresAt: number;
 }
 
-export function signToken({ number, passwordNumber, expiresAt }: TokenContent, by: Signer): string {
+export function signToken({ number, passwordNumber, expiresAt }: TokenClaims, by: Signer): string {
   const content = `${number}.${passwordNumber}.${expiresAt}`;
   return `${content}.${signatureOf(content, by)}`;
 }
 
 /** Undefined if the token is malformed, or was signed with another key or for another cluster. */
-export function readToken(token: string, by: Signer): TokenContent | undefined {
+export function readToken(token: string, by: Signer): TokenClaims | undefined {
   const [, content = "", number, passwordNumber, expiresAt, signature = ""] =
     /^((\d{1,16})\.(\d{1,16})\.(\d{1,16}))\.([0-9a-f]{64})$/.exec(token) ?? [];
-  if (signature === "" || !isSame(signature, signatureOf(content, by))) return undefined;
+  if (signature === "" || !timingSafeEqual(signature, signatureOf(content, by))) return undefined;
   return { number: Number(number), passwordNumber: Number(passwordNumber), expiresAt: Number(expiresAt) };
 }
 
@@ -44,7 +44,7 @@ function signatureOf(content: string, { hmac, signingKey, clusterId }: Signer): 
 }
 
 /** Constant-time comparison: the timing must not reveal how much of a forged signature is correct. */
-function isSame(a: string, b: string): boolean {
+function timingSafeEqual(a: string, b: string): boolean {
   let difference = a.length ^ b.length;
   for (let i = 0; i < a.length; i++) difference |= a.charCodeAt(i) ^ b.charCodeAt(i);
   return difference === 0;

@@ -7,7 +7,7 @@ interface AbortCallbacks {
  * The callbacks of each signal. An application may pass one signal to a thousand calls. They share one listener,
  * because Node.js warns of a leak at more than ten listeners.
  */
-const waiting = new WeakMap<AbortSignal, AbortCallbacks>();
+const callbacksBySignal = new WeakMap<AbortSignal, AbortCallbacks>();
 
 /**
  * Runs `callback` once the signal aborts, or at once if it already has. Returns a function that removes the callback.
@@ -17,11 +17,11 @@ export function onceAborted(signal: AbortSignal | undefined, callback: () => voi
     if (signal !== undefined) callback();
     return () => {};
   }
-  const { callbacks, listener } = waiting.get(signal) ?? listenTo(signal);
+  const { callbacks, listener } = callbacksBySignal.get(signal) ?? listenTo(signal);
   callbacks.add(callback);
   return () => {
     if (!callbacks.delete(callback) || callbacks.size > 0) return;
-    waiting.delete(signal);
+    callbacksBySignal.delete(signal);
     signal.removeEventListener("abort", listener);
   };
 }
@@ -32,7 +32,7 @@ function listenTo(signal: AbortSignal): AbortCallbacks {
     for (const callback of callbacks) callback();
   };
   const made = { callbacks, listener };
-  waiting.set(signal, made);
+  callbacksBySignal.set(signal, made);
   signal.addEventListener("abort", listener, { once: true });
   return made;
 }
@@ -40,7 +40,7 @@ function listenTo(signal: AbortSignal): AbortCallbacks {
 /** Rejects with `reason()` once the signal aborts. The work behind the promise continues. */
 export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal, reason: () => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
-    const forget = onceAborted(signal, () => reject(reason()));
-    promise.then(resolve, reject).finally(forget);
+    const unsubscribe = onceAborted(signal, () => reject(reason()));
+    promise.then(resolve, reject).finally(unsubscribe);
   });
 }

@@ -13,7 +13,7 @@ const id = new DataView(new ArrayBuffer(8));
 export function encode<T>(write: (writer: ByteWriter, value: T) => void, value: T, slab?: Slab): Uint8Array {
   const counter = new Counter();
   write(counter, value);
-  const bytes = slab === undefined ? new Uint8Array(counter.size) : slab.cut(counter.size);
+  const bytes = slab === undefined ? new Uint8Array(counter.size) : slab.allocate(counter.size);
   const writer = new ByteWriter(bytes);
   write(writer, value);
   return writer.finish();

@@ -7,7 +7,7 @@ export const EMPTY: Uint8Array = new Uint8Array(0);
  * The threshold for the value log. A value of at least this length is written only once, to the WAL. The state stores a
  * pointer to it, and the state hash covers only its checksum.
  */
-export const LONG_VALUE: number = 1 << 10;
+export const LARGE_VALUE: number = 1 << 10;
 
 /** `instanceof` is not enough: under jest, Node's buffers extend a `Uint8Array` from another realm. */
 export function isBytes(value: unknown): value is Uint8Array {
@@ -27,7 +27,7 @@ const SHORT = 64;
 export function encodeUtf8(text: string): Uint8Array {
   if (text.length > SHORT) return encoder.encode(text);
   // A separate buffer would double the memory of a short array.
-  const bytes = copies.cut(text.length);
+  const bytes = copies.allocate(text.length);
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i);
     if (code > 0x7f) return encoder.encode(text);
@@ -59,7 +59,7 @@ export const SHORT_COPY = 64;
 /** Copies `bytes[start..end)`. Several copies may share one buffer. */
 export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = bytes.length): Uint8Array {
   const length = end - start;
-  const copy = copies.cut(length);
+  const copy = copies.allocate(length);
   if (length <= SHORT_COPY) for (let i = 0; i < length; i++) copy[i] = bytes[start + i]!;
   else copy.set(length === bytes.length ? bytes : bytes.subarray(start, end));
   return copy;
@@ -113,7 +113,7 @@ let longByteString = (bytes: Uint8Array): string => {
 };
 
 /** Installs the platform's own conversion, which is six times as fast for 256 bytes. */
-export function longByteStringsBy(make: (bytes: Uint8Array) => string): void {
+export function setByteStringConverter(make: (bytes: Uint8Array) => string): void {
   longByteString = make;
 }
 

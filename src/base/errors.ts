@@ -16,8 +16,8 @@ export type Outcome = "rejected" | "unknown" | "applied";
  *    a read            rejected    rejected    rejected
  *    a write           rejected    unknown     applied
  */
-export function outcomeWithoutAnswer(changesNothing: boolean, request: "unsent" | "sent" | "answered"): Outcome {
-  if (changesNothing || request === "unsent") return "rejected";
+export function outcomeWithoutResponse(isReadOnly: boolean, request: "unsent" | "sent" | "answered"): Outcome {
+  if (isReadOnly || request === "unsent") return "rejected";
   return request === "sent" ? "unknown" : "applied";
 }
 
@@ -38,7 +38,7 @@ export type Status =
   | "PERMISSION_DENIED"
   | "INTERNAL";
 
-interface Failure {
+interface ErrorDefinition {
   readonly status: Status;
   /** etcd's message, if etcd has this error. */
   readonly message: string;
@@ -47,7 +47,7 @@ interface Failure {
 /**
  * Append new errors at the end, because the order is part of the protocol. Add them to docs/reference/errors.md too.
  */
-export const FAILURES = {
+export const ERRORS = {
   EMPTY_KEY: { status: "INVALID_ARGUMENT", message: "etcdserver: key is not provided" },
   KEY_NOT_FOUND: { status: "INVALID_ARGUMENT", message: "etcdserver: key not found" },
   VALUE_PROVIDED: { status: "INVALID_ARGUMENT", message: "etcdserver: value is provided" },
@@ -177,7 +177,7 @@ export const FAILURES = {
 } as const;
 
 /** The error code. docs/reference/errors.md lists all codes. */
-export type ErrorCode = keyof typeof FAILURES;
+export type ErrorCode = keyof typeof ERRORS;
 
 /** Structured details of the error, for example `{ compactRevision: 7 }`. */
 export type ErrorDetails = Readonly<Record<string, string | number | bigint | boolean>>;
@@ -214,7 +214,7 @@ export class StoreError extends Error {
   /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
     // Node.js would print an own `cause` that is undefined.
-    super(options.message ?? FAILURES[code].message, options.cause === undefined ? {} : options);
+    super(options.message ?? ERRORS[code].message, options.cause === undefined ? {} : options);
     this.code = code;
     this.outcome = options.outcome ?? "rejected";
     this.details = options.details ?? {};
@@ -227,8 +227,8 @@ export class StoreError extends Error {
 
   /** The gRPC status code that etcd uses for this error. */
   get status(): Status {
-    const failure: Failure = FAILURES[this.code];
-    return failure.status;
+    const definition: ErrorDefinition = ERRORS[this.code];
+    return definition.status;
   }
 
   /** Whether `error` is a `StoreError`. If `code` is given, the error must also have that code. */
@@ -260,7 +260,7 @@ export function messageOf(error: unknown): string {
 
 /** The error for a request that exceeds `limit` bytes. */
 export function tooLarge(bytes: number, limit: number): StoreError {
-  const message = `${FAILURES.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;
+  const message = `${ERRORS.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;
   return new StoreError("REQUEST_TOO_LARGE", { message, details: { bytes, limit } });
 }
 
@@ -273,5 +273,5 @@ export function badConfig(what: string, cause?: unknown): StoreError {
 export function malformedRequest(why: unknown): StoreError {
   if (StoreError.is(why)) return why;
   const [text, cause] = isError(why) ? [why.message, why] : [String(why), undefined];
-  return new StoreError("INVALID_REQUEST", { message: `${FAILURES.INVALID_REQUEST.message}: ${text}`, cause });
+  return new StoreError("INVALID_REQUEST", { message: `${ERRORS.INVALID_REQUEST.message}: ${text}`, cause });
 }

@@ -11,10 +11,10 @@ export function metric(
   value: number | readonly Sample[],
 ): string {
   const samples: readonly Sample[] = typeof value === "number" ? [["", value]] : value;
-  const lines = samples.map(([labels, each]) => `${name}${labels === "" ? "" : `{${labels}}`} ${shown(each)}\n`);
+  const lines = samples.map(([labels, each]) => `${name}${labels === "" ? "" : `{${labels}}`} ${formatValue(each)}\n`);
   return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join("")}`;
 }
 
-function shown(value: number): string {
+function formatValue(value: number): string {
   return String(value).replace("Infinity", "Inf");
 }

@@ -34,13 +34,13 @@ export const revision = (n: number): Revision => counter(n) as Revision;
 const U64_MAX = 0xffff_ffff_ffff_ffffn;
 
 /** Rejects strings, because they could be decimal or hexadecimal. */
-function whole(n: number | bigint, what: string): bigint {
+function toBigInt(n: number | bigint, what: string): bigint {
   if (typeof n !== "bigint" && !Number.isSafeInteger(n)) throw new RangeError(`not a ${what}: ${String(n)}`);
   return BigInt(n);
 }
 
 function unsigned(n: number | bigint, what: string): bigint {
-  const id = whole(n, what);
+  const id = toBigInt(n, what);
   if (id <= 0n || id > U64_MAX) throw new RangeError(`not a ${what}: ${n}`);
   return id;
 }
@@ -61,7 +61,7 @@ export const clusterId = (n: number | bigint): ClusterId => unsigned(n, "cluster
 
 /** Converts a number to a `LeaseId`. Throws `RangeError` if it is not a signed 64-bit integer. */
 export function leaseId(n: number | bigint): LeaseId {
-  const id = whole(n, "lease id");
+  const id = toBigInt(n, "lease id");
   if (BigInt.asIntN(64, id) !== id) throw new RangeError(`not a lease id: ${n}`);
   return id as LeaseId;
 }
@@ -75,7 +75,7 @@ export function compareIds(a: bigint, b: bigint): number {
 
 /** Formats a member, cluster or lease id in hexadecimal, as etcdctl prints it. */
 export function formatId(id: bigint): string {
-  return BigInt.asUintN(64, whole(id, "id")).toString(16);
+  return BigInt.asUintN(64, toBigInt(id, "id")).toString(16);
 }
 
 /**

@@ -6,7 +6,7 @@
  * Uses open addressing with linear probing and backward-shift deletion.
  */
 
-const FIRST_CAPACITY = 8;
+const INITIAL_CAPACITY = 8;
 /** Fibonacci hashing: multiplying by this odd number, derived from the golden ratio, spreads consecutive keys. */
 const SPREAD = 0x9e37_79b1;
 
@@ -17,7 +17,7 @@ export class NumberMap<V extends object> {
   size: number = 0;
 
   constructor() {
-    this.#lay(FIRST_CAPACITY);
+    this.#allocate(INITIAL_CAPACITY);
   }
 
   get(key: number): V | undefined {
@@ -66,13 +66,13 @@ export class NumberMap<V extends object> {
 
   clear(): void {
     this.size = 0;
-    this.#lay(FIRST_CAPACITY);
+    this.#allocate(INITIAL_CAPACITY);
   }
 
   /** Shrinks the arrays. `delete` does not shrink them, because a busy map would soon grow again. */
   trim(): void {
     let capacity = this.#values.length;
-    while (capacity > FIRST_CAPACITY && 8 * this.size < capacity) capacity /= 2;
+    while (capacity > INITIAL_CAPACITY && 8 * this.size < capacity) capacity /= 2;
     if (capacity < this.#values.length) this.#resize(capacity);
   }
 
@@ -90,7 +90,7 @@ export class NumberMap<V extends object> {
     return Math.imul(key ^ (key / 0x1_0000_0000), SPREAD) >>> this.#shift;
   }
 
-  #lay(capacity: number): void {
+  #allocate(capacity: number): void {
     this.#keys = new Float64Array(capacity);
     this.#values = new Array<V | undefined>(capacity).fill(undefined);
     this.#shift = 32 - Math.log2(capacity);
@@ -99,7 +99,7 @@ export class NumberMap<V extends object> {
   #resize(capacity: number): void {
     const keys = this.#keys;
     const values = this.#values;
-    this.#lay(capacity);
+    this.#allocate(capacity);
     values.forEach((value, from) => {
       if (value === undefined) return;
       const at = this.#find(keys[from]!);

@@ -5,14 +5,14 @@
 
 const SLAB_BYTES = 64 << 10;
 
-let keepHere: (buffer: ArrayBuffer) => void = () => {};
+let pinSlab: (buffer: ArrayBuffer) => void = () => {};
 
 /**
  * `keep` is called with each new slab. It must mark the slab as untransferable, because a transfer to another thread
  * would detach every array on the slab.
  */
-export function keepSlabsBy(keep: (buffer: ArrayBuffer) => void): void {
-  keepHere = keep;
+export function setSlabPinner(keep: (buffer: ArrayBuffer) => void): void {
+  pinSlab = keep;
 }
 
 export class Slab {
@@ -30,24 +30,24 @@ export class Slab {
    */
   keep(bytes: Uint8Array): Uint8Array {
     if (bytes.length === bytes.buffer.byteLength) return bytes;
-    const copy = this.cut(bytes.length);
+    const copy = this.allocate(bytes.length);
     copy.set(bytes);
     return copy;
   }
 
   /** Allocates `size` zeroed bytes. */
-  cut(size: number): Uint8Array {
+  allocate(size: number): Uint8Array {
     // A larger array would waste the rest of a slab.
     if (size > this.#size / 16) return new Uint8Array(size);
     // If the slab was transferred, its length is 0.
     if (this.#at + size > this.#bytes.byteLength) {
       this.#bytes = new ArrayBuffer(this.#size);
-      keepHere(this.#bytes);
+      pinSlab(this.#bytes);
       this.#at = 0;
     }
-    const cut = new Uint8Array(this.#bytes, this.#at, size);
+    const allocate = new Uint8Array(this.#bytes, this.#at, size);
     // Do not add `size`: a caller's subclass of `Uint8Array` may have a `length` that is not an integer.
-    this.#at += cut.length;
-    return cut;
+    this.#at += allocate.length;
+    return allocate;
   }
 }

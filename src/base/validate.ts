@@ -4,109 +4,115 @@
  */
 
 import { isBytes } from "./bytes.ts";
-import { FAILURES, StoreError } from "./errors.ts";
+import { ERRORS, StoreError } from "./errors.ts";
 
-interface Fault {
+interface Issue {
   /** The path of the issue within the value, such as `.peers[0].name`. Empty for the value itself. */
   readonly at: string;
   /** Builds the message. `place` is the full path, such as `options.peers[0].name`. */
   readonly why: (place: string) => string;
 }
 
-export interface Shape<out T> {
-  readonly faultOf: (value: unknown) => Fault | undefined;
+export interface Schema<out T> {
+  readonly validate: (value: unknown) => Issue | undefined;
   /** Never set. The compiler infers `T` from it. */
   readonly type?: T;
 }
 
-export type Fields<T> = { readonly [K in keyof T]-?: Shape<Exclude<T[K], undefined>> };
+export type Fields<T> = { readonly [K in keyof T]-?: Schema<Exclude<T[K], undefined>> };
 
 /**
  * Throws a `StoreError` with the given code if the value does not match the schema. `name` names the value in the
  * message. Options need no name, because their fields have names.
  */
 export function check<T>(
-  shape: Shape<T>,
+  schema: Schema<T>,
   value: T,
   name = "",
-  refusal: "INVALID_REQUEST" | "BAD_CONFIG" = "INVALID_REQUEST",
+  code: "INVALID_REQUEST" | "BAD_CONFIG" = "INVALID_REQUEST",
 ): void {
-  const fault = shape.faultOf(value);
-  if (fault === undefined) return;
-  const place = `${name}${fault.at}`.replace(/^\./, "") || "options";
-  throw new StoreError(refusal, { message: `${FAILURES[refusal].message}: ${fault.why(place)}` });
+  const issue = schema.validate(value);
+  if (issue === undefined) return;
+  const place = `${name}${issue.at}`.replace(/^\./, "") || "options";
+  throw new StoreError(code, { message: `${ERRORS[code].message}: ${issue.why(place)}` });
 }
 
 /** `what` completes the sentence "must be ...". */
-export function shape<T>(what: string, is: (value: unknown) => boolean): Shape<T> {
-  return { faultOf: (value) => (is(value) ? undefined : mustBe(what, value)) };
+export function schema<T>(what: string, is: (value: unknown) => boolean): Schema<T> {
+  return { validate: (value) => (is(value) ? undefined : mustBe(what, value)) };
 }
 
-function mustBe(what: string, value: unknown): Fault {
-  return { at: "", why: (place) => `${place} must be ${what}, not ${shown(value)}` };
+function mustBe(what: string, value: unknown): Issue {
+  return { at: "", why: (place) => `${place} must be ${what}, not ${describe(value)}` };
 }
 
-export const flag: Shape<boolean> = shape("true or false", (value) => typeof value === "boolean");
-export const text: Shape<string> = shape("text", (value) => typeof value === "string");
-export const integer: Shape<number> = shape("a whole number", Number.isSafeInteger);
-export const count: Shape<number> = shape("a whole number from 0 on", (n) => Number.isSafeInteger(n) && Number(n) >= 0);
-export const positive: Shape<number> = shape("a whole number above 0", (n) => Number.isSafeInteger(n) && Number(n) > 0);
+export const flag: Schema<boolean> = schema("true or false", (value) => typeof value === "boolean");
+export const text: Schema<string> = schema("text", (value) => typeof value === "string");
+export const integer: Schema<number> = schema("a whole number", Number.isSafeInteger);
+export const count: Schema<number> = schema(
+  "a whole number from 0 on",
+  (n) => Number.isSafeInteger(n) && Number(n) >= 0,
+);
+export const positive: Schema<number> = schema(
+  "a whole number above 0",
+  (n) => Number.isSafeInteger(n) && Number(n) > 0,
+);
 /** Milliseconds or bytes. `Infinity` means no limit. */
-export const aboveZero: Shape<number> = shape("above 0", (value) => typeof value === "number" && value > 0);
+export const aboveZero: Schema<number> = schema("above 0", (value) => typeof value === "number" && value > 0);
 /** Checks only the type. `bytesOf` in client/kv.ts rejects malformed strings. */
-export const textOrBytes: Shape<string | Uint8Array> = shape(
+export const textOrBytes: Schema<string | Uint8Array> = schema(
   "text or bytes",
   (value) => typeof value === "string" || isBytes(value),
 );
-export const bytes: Shape<Uint8Array> = shape("bytes", isBytes);
-export const signal: Shape<AbortSignal> = shape(
+export const bytes: Schema<Uint8Array> = schema("bytes", isBytes);
+export const signal: Schema<AbortSignal> = schema(
   "an AbortSignal",
   (value) => isObject(value) && typeof value.aborted === "boolean" && typeof value.addEventListener === "function",
 );
 
-export function id<T extends bigint>(what: string): Shape<T> {
+export function id<T extends bigint>(what: string): Schema<T> {
   const is = (value: unknown): boolean =>
     typeof value === "bigint" && (BigInt.asIntN(64, value) === value || BigInt.asUintN(64, value) === value);
-  return shape(`${what} (a bigint)`, is);
+  return schema(`${what} (a bigint)`, is);
 }
 
-export function func<T extends (...args: never) => unknown>(): Shape<T> {
-  return shape("a function", (value) => typeof value === "function");
+export function func<T extends (...args: never) => unknown>(): Schema<T> {
+  return schema("a function", (value) => typeof value === "function");
 }
 
 /** Recognizes a class instance by its methods (duck typing). */
-export function having<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Shape<T> {
-  return shape(what, (value) => isObject(value) && methods.every((name) => typeof value[name] === "function"));
+export function withMethods<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Schema<T> {
+  return schema(what, (value) => isObject(value) && methods.every((name) => typeof value[name] === "function"));
 }
 
 /**
  * The first argument of a call. If the caller omitted it, a string or a function takes its position, and the error says
  * so.
  */
-export function leading<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Shape<T> {
-  const own = having<T>(what, ...methods);
+export function firstArgument<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Schema<T> {
+  const own = withMethods<T>(what, ...methods);
   return {
-    faultOf: (value) => {
+    validate: (value) => {
       const isNext = typeof value === "string" || typeof value === "function" || isBytes(value);
-      if (!isNext) return own.faultOf(value);
-      return { at: "", why: (place) => `the ${place} is missing: it comes before ${shown(value)}` };
+      if (!isNext) return own.validate(value);
+      return { at: "", why: (place) => `the ${place} is missing: it comes before ${describe(value)}` };
     },
   };
 }
 
-export function oneOf<W extends string>(words: Readonly<Record<W, true>>): Shape<W> {
+export function oneOf<W extends string>(words: Readonly<Record<W, true>>): Schema<W> {
   const all = Object.keys(words).join(", ");
-  return shape(`one of ${all}`, (value) => typeof value === "string" && Object.hasOwn(words, value));
+  return schema(`one of ${all}`, (value) => typeof value === "string" && Object.hasOwn(words, value));
 }
 
-export function listOf<T>(each: Shape<T>): Shape<readonly T[]> {
+export function listOf<T>(each: Schema<T>): Schema<readonly T[]> {
   return {
-    faultOf: (value) => {
+    validate: (value) => {
       if (!Array.isArray(value)) return mustBe("a list", value);
       // `forEach` would skip holes.
       for (let i = 0; i < value.length; i++) {
-        const fault = each.faultOf(value[i]);
-        if (fault !== undefined) return { ...fault, at: `[${i}]${fault.at}` };
+        const issue = each.validate(value[i]);
+        if (issue !== undefined) return { ...issue, at: `[${i}]${issue.at}` };
       }
       return undefined;
     },
@@ -114,13 +120,13 @@ export function listOf<T>(each: Shape<T>): Shape<readonly T[]> {
 }
 
 /** An object with arbitrary field names, whose values all match one schema. */
-export function recordOf<T>(each: Shape<T>): Shape<Readonly<Record<string, T>>> {
+export function recordOf<T>(each: Schema<T>): Schema<Readonly<Record<string, T>>> {
   return {
-    faultOf: (value) => {
+    validate: (value) => {
       if (!isObject(value) || Array.isArray(value)) return mustBe("an object", value);
       for (const [name, given] of Object.entries(value)) {
-        const fault = each.faultOf(given);
-        if (fault !== undefined) return { ...fault, at: `[${JSON.stringify(name)}]${fault.at}` };
+        const issue = each.validate(given);
+        if (issue !== undefined) return { ...issue, at: `[${JSON.stringify(name)}]${issue.at}` };
       }
       return undefined;
     },
@@ -128,18 +134,18 @@ export function recordOf<T>(each: Shape<T>): Shape<Readonly<Record<string, T>>> 
 }
 
 /** An object with these fields and no others. `undefined` counts as absent. */
-export function object<T extends object>(fields: Fields<T>, ...required: readonly (keyof T & string)[]): Shape<T> {
-  const shapes = new Map(Object.entries<Shape<unknown>>(fields));
+export function object<T extends object>(fields: Fields<T>, ...required: readonly (keyof T & string)[]): Schema<T> {
+  const schemas = new Map(Object.entries<Schema<unknown>>(fields));
   return {
-    faultOf: (value) => {
+    validate: (value) => {
       if (!isObject(value) || Array.isArray(value)) return mustBe("an object", value);
       // Options may inherit from other objects, so check inherited fields too.
       for (const name in value) {
         const given = value[name];
         if (given === undefined) continue;
-        const fault = shapes.get(name)?.faultOf(given);
-        if (fault !== undefined) return { ...fault, at: `.${name}${fault.at}` };
-        if (!shapes.has(name) && Object.hasOwn(value, name)) return unknown(name, [...shapes.keys()]);
+        const issue = schemas.get(name)?.validate(given);
+        if (issue !== undefined) return { ...issue, at: `.${name}${issue.at}` };
+        if (!schemas.has(name) && Object.hasOwn(value, name)) return unknown(name, [...schemas.keys()]);
       }
       for (const name of required) {
         if (value[name] === undefined) return { at: `.${name}`, why: (place) => `${place} is missing` };
@@ -149,7 +155,7 @@ export function object<T extends object>(fields: Fields<T>, ...required: readonl
   };
 }
 
-function unknown(name: string, known: readonly string[]): Fault {
+function unknown(name: string, known: readonly string[]): Issue {
   const near = nearest(name, known);
   const advice = near === undefined ? `there are ${known.join(", ")}` : `did you mean ${near}?`;
   return { at: `.${name}`, why: (place) => `unknown option ${place}: ${advice}` };
@@ -159,11 +165,11 @@ export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null;
 }
 
-const SHOWN_LENGTH = 40;
+const MAX_DESCRIBED_LENGTH = 40;
 
-function shown(value: unknown): string {
+function describe(value: unknown): string {
   if (typeof value === "string") {
-    return JSON.stringify(value.length > SHOWN_LENGTH ? `${value.slice(0, SHOWN_LENGTH)}...` : value);
+    return JSON.stringify(value.length > MAX_DESCRIBED_LENGTH ? `${value.slice(0, MAX_DESCRIBED_LENGTH)}...` : value);
   }
   if (typeof value === "bigint") return `${value}n`;
   if (typeof value === "function") return "a function";
@@ -183,7 +189,7 @@ export function nearest(given: string, known: readonly string[]): string | undef
     const other = plain(name);
     // One name may contain the other: `dataDir` and `dir`, or `timeout` and `timeoutMs`.
     const holds = Math.min(wanted.length, other.length) > 2 && (wanted.includes(other) || other.includes(wanted));
-    const edits = holds ? 1 : editsBetween(wanted, other);
+    const edits = holds ? 1 : editDistance(wanted, other);
     if (edits >= least) continue;
     best = name;
     least = edits;
@@ -192,7 +198,7 @@ export function nearest(given: string, known: readonly string[]): string | undef
 }
 
 /** The edit distance: how many insertions, deletions, substitutions or adjacent swaps turn `a` into `b`. */
-function editsBetween(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   let before: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, j) => j);
   for (let i = 1; i <= a.length; i++) {

@@ -1,5 +1,5 @@
 /** `connect` for browsers, Deno, Bun and edge runtimes, over their built-in `WebSocket`. */
-import { check, object, type Shape } from "../base/validate.ts";
+import { check, object, type Schema } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions } from "../client/connection.ts";
@@ -12,7 +12,7 @@ import { connectChannel } from "../transport/client-channel.ts";
 /** Options of `connect()`. */
 export type ConnectOptions = ConnectionOptions;
 
-const OPTIONS: Shape<ConnectOptions> = object(CONNECTION);
+const OPTIONS: Schema<ConnectOptions> = object(CONNECTION);
 
 /** Browsers deliver only complete messages, so a member that sends a large response over a slow link appears silent. */
 const KEEP_ALIVE_TIMEOUT_MS = 25_000;
@@ -22,11 +22,11 @@ const KEEP_ALIVE_TIMEOUT_MS = 25_000;
  * when you are done, or use `await using`.
  */
 export function connect(options: ConnectOptions = {}): Promise<Client> {
-  return connectHeard(options);
+  return connectWithObserver(options);
 }
 
 /** Like `connect`, but also reports the client's events to `listener`. */
-export async function connectHeard(options: ConnectOptions, listener?: ClientObserver): Promise<Client> {
+export async function connectWithObserver(options: ConnectOptions, listener?: ClientObserver): Promise<Client> {
   check(OPTIONS, options, "", "BAD_CONFIG");
   const clock = new WebClock();
   const channel = channelOptions({

@@ -31,11 +31,11 @@ const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const DAY_MS = 24 * 3_600_000;
 const CA_DAYS = 3_650;
 /** Certificates are backdated by an hour, to tolerate clock skew between hosts. */
-const EARLIER_MS = 3_600_000;
+const BACKDATE_MS = 3_600_000;
 /** Every member's certificate also covers these names, so that commands and health checks work over loopback. */
-const HERE = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES = ["localhost", "127.0.0.1", "::1"];
 
-interface Authority {
+interface CertificateAuthority {
   readonly certificate: X509Certificate;
   readonly pem: string;
   readonly key: webcrypto.CryptoKey;
@@ -47,21 +47,21 @@ interface Authority {
  */
 export async function makeCertificates(
   dir: string,
-  machines: readonly (readonly string[])[],
+  hosts: readonly (readonly string[])[],
   days: number,
 ): Promise<void> {
-  const authority = await authorityIn(dir);
-  for (const names of machines) {
-    await issue(authority, join(dir, names[0]!), "member", [...new Set([...names, ...HERE])], days);
+  const ca = await loadOrCreateCa(dir);
+  for (const names of hosts) {
+    await issue(ca, join(dir, names[0]!), "member", [...new Set([...names, ...LOOPBACK_NAMES])], days);
   }
-  await issue(authority, join(dir, "client"), "client", [], days);
+  await issue(ca, join(dir, "client"), "client", [], days);
 }
 
 /**
  * Generates a member's own certificates for `--auto-tls` (client connections) and `--peer-auto-tls` (peer connections).
  * They are stored in `<data directory>-certs`.
  */
-export async function ownCertificates(
+export async function autoTlsCertificates(
   dataDir: string,
   urls: readonly string[],
   use: { readonly clients: boolean; readonly members: boolean },
@@ -80,7 +80,7 @@ export async function ownCertificates(
   };
 }
 
-async function authorityIn(dir: string): Promise<Authority> {
+async function loadOrCreateCa(dir: string): Promise<CertificateAuthority> {
   const [certFile, keyFile] = [join(dir, "ca.crt"), join(dir, "ca.key")];
   if (existsSync(certFile)) {
     if (!existsSync(keyFile))
@@ -109,22 +109,22 @@ async function authorityIn(dir: string): Promise<Authority> {
 }
 
 async function issue(
-  authority: Authority,
+  ca: CertificateAuthority,
   dir: string,
-  whose: "member" | "client",
+  role: "member" | "client",
   names: readonly string[],
   days: number,
 ): Promise<void> {
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
   // Members also dial their peers, so they get both key usages. A client certificate cannot be used to impersonate a
   // member.
-  const uses = [ExtendedKeyUsage.clientAuth, ...(whose === "member" ? [ExtendedKeyUsage.serverAuth] : [])];
+  const uses = [ExtendedKeyUsage.clientAuth, ...(role === "member" ? [ExtendedKeyUsage.serverAuth] : [])];
   const extensions: Extension[] = [
     new BasicConstraintsExtension(false, undefined, true),
     new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
     new ExtendedKeyUsageExtension(uses),
     await SubjectKeyIdentifierExtension.create(keys.publicKey),
-    await AuthorityKeyIdentifierExtension.create(authority.certificate.publicKey),
+    await AuthorityKeyIdentifierExtension.create(ca.certificate.publicKey),
   ];
   if (names.length > 0) {
     const listed = names.map((value) => ({ type: isIP(value) === 0 ? ("dns" as const) : ("ip" as const), value }));
@@ -132,21 +132,21 @@ async function issue(
   }
   const certificate = await X509CertificateGenerator.create({
     publicKey: keys.publicKey,
-    signingKey: authority.key,
+    signingKey: ca.key,
     signingAlgorithm: ALGORITHM,
     subject: [{ CN: [names[0] ?? "client"] }],
-    issuer: authority.certificate.subject,
+    issuer: ca.certificate.subject,
     ...validFor(days),
     extensions,
   });
-  await writeKey(join(dir, `${whose}.key`), keys.privateKey);
-  replaceFile(join(dir, `${whose}.crt`), `${certificate.toString("pem")}\n`, 0o644);
-  replaceFile(join(dir, "ca.crt"), authority.pem, 0o644);
+  await writeKey(join(dir, `${role}.key`), keys.privateKey);
+  replaceFile(join(dir, `${role}.crt`), `${certificate.toString("pem")}\n`, 0o644);
+  replaceFile(join(dir, "ca.crt"), ca.pem, 0o644);
 }
 
 function validFor(days: number): { readonly notBefore: Date; readonly notAfter: Date } {
   const now = Date.now();
-  return { notBefore: new Date(now - EARLIER_MS), notAfter: new Date(now + days * DAY_MS) };
+  return { notBefore: new Date(now - BACKDATE_MS), notAfter: new Date(now + days * DAY_MS) };
 }
 
 async function writeKey(file: string, key: webcrypto.CryptoKey): Promise<void> {

@@ -3,7 +3,7 @@ import { randomFillSync } from "node:crypto";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
 import { connect } from "../node/connect.ts";
-import { Latencies, type Load, Rate, verdict } from "./check-perf.ts";
+import { Latencies, type Load, RateLimiter, verdict } from "./check-perf.ts";
 import { fail, textOf } from "./exit.ts";
 import { connectionOf, type Globals, withClient } from "./globals.ts";
 import { ProgressBar } from "./progress.ts";
@@ -11,11 +11,11 @@ import { ProgressBar } from "./progress.ts";
 const KEY_BYTES = 256;
 const RANDOM_BYTES = 9;
 /** Random bytes are generated for this many keys at once. One call per key would cost more than the rest of a write. */
-const KEYS_DRAWN = 1_000;
+const KEYS_PER_FILL = 1_000;
 const VALUE = new Uint8Array(1_024);
 const CLEANUP_MS = 30_000;
 /** Long enough that no write times out, because the test measures write latency. */
-const NO_LIMIT_MS = 3_600_000;
+const NO_TIMEOUT_MS = 3_600_000;
 
 export interface PerfCheck {
   readonly load: Load;
@@ -50,22 +50,22 @@ export async function checkPerf(globals: Globals, check: PerfCheck): Promise<boo
         for (let i = 0; i < 2; i++) await each.get(prefix, { limit: 1, keysOnly: true, signal, timeoutMs });
       }
       const keys = new RandomKeys(prefix);
-      const begun = performance.now();
-      const until = begun + durationMs;
-      const rate = new Rate(
+      const startedAt = performance.now();
+      const until = startedAt + durationMs;
+      const rate = new RateLimiter(
         load,
         () => performance.now(),
         (now) => now < until && !signal.aborted,
       );
       const released = setInterval(() => rate.release(), 1);
-      const shown = setInterval(() => bar.show((performance.now() - begun) / 1000, durationMs / 1000), 200);
+      const shown = setInterval(() => bar.show((performance.now() - startedAt) / 1000, durationMs / 1000), 200);
       try {
         await Promise.all(
           clients.map(async (each) => {
-            while (await rate.turn()) {
+            while (await rate.acquire()) {
               const at = performance.now();
               try {
-                await each.put(keys.next(), VALUE, { timeoutMs: NO_LIMIT_MS });
+                await each.put(keys.next(), VALUE, { timeoutMs: NO_TIMEOUT_MS });
                 latencies.add((performance.now() - at) / 1000);
               } catch (error) {
                 const text = textOf(error);
@@ -74,7 +74,7 @@ export async function checkPerf(globals: Globals, check: PerfCheck): Promise<boo
             }
           }),
         );
-        seconds = (performance.now() - begun) / 1000;
+        seconds = (performance.now() - startedAt) / 1000;
       } finally {
         clearInterval(shown);
         clearInterval(released);
@@ -110,21 +110,21 @@ async function cleanUp(client: Client, { prefix, compact }: PerfCheck): Promise<
 /** Random keys spread the writes over the whole keyspace. */
 class RandomKeys {
   readonly #prefix: Uint8Array;
-  readonly #drawn = new Uint8Array(KEYS_DRAWN * RANDOM_BYTES);
-  #at = this.#drawn.length;
+  readonly #random = new Uint8Array(KEYS_PER_FILL * RANDOM_BYTES);
+  #at = this.#random.length;
 
   constructor(prefix: string) {
     this.#prefix = encodeUtf8(prefix);
   }
 
   next(): Uint8Array {
-    if (this.#at === this.#drawn.length) {
-      randomFillSync(this.#drawn);
+    if (this.#at === this.#random.length) {
+      randomFillSync(this.#random);
       this.#at = 0;
     }
     const key = new Uint8Array(this.#prefix.length + KEY_BYTES);
     key.set(this.#prefix);
-    key.set(this.#drawn.subarray(this.#at, this.#at + RANDOM_BYTES), this.#prefix.length);
+    key.set(this.#random.subarray(this.#at, this.#at + RANDOM_BYTES), this.#prefix.length);
     this.#at += RANDOM_BYTES;
     return key;
   }

@@ -20,25 +20,25 @@ export const LOADS: Readonly<Record<string, Load>> = {
  * A token bucket that limits clients to the load's rate. Tokens accumulate while the cluster stalls, so that the
  * clients can catch up afterwards. As in etcdctl, the burst size is the number of clients.
  */
-export class Rate {
+export class RateLimiter {
   readonly #perMs: number;
-  readonly #most: number;
+  readonly #burst: number;
   readonly #now: () => number;
-  readonly #goesOn: (now: number) => boolean;
-  readonly #waiting: ((goesOn: boolean) => void)[] = [];
-  #turns = 1;
+  readonly #isRunning: (now: number) => boolean;
+  readonly #waiting: ((isRunning: boolean) => void)[] = [];
+  #tokens = 1;
   #at: number;
 
-  constructor({ rate, clients }: Load, now: () => number, goesOn: (now: number) => boolean) {
+  constructor({ rate, clients }: Load, now: () => number, isRunning: (now: number) => boolean) {
     this.#perMs = rate / 1000;
-    this.#most = clients;
+    this.#burst = clients;
     this.#now = now;
-    this.#goesOn = goesOn;
+    this.#isRunning = isRunning;
     this.#at = now();
   }
 
   /** Resolves with true when the client may write, and with false when the test is over. */
-  turn(): Promise<boolean> {
+  acquire(): Promise<boolean> {
     return new Promise((resolve) => {
       this.#waiting.push(resolve);
       this.release();
@@ -48,14 +48,14 @@ export class Rate {
   /** Refills the bucket and wakes one waiting client per token. Call this often. */
   release(): void {
     const now = this.#now();
-    this.#turns = Math.min(this.#most, this.#turns + (now - this.#at) * this.#perMs);
+    this.#tokens = Math.min(this.#burst, this.#tokens + (now - this.#at) * this.#perMs);
     this.#at = now;
-    if (!this.#goesOn(now)) {
+    if (!this.#isRunning(now)) {
       this.stop();
       return;
     }
-    while (this.#turns >= 1 && this.#waiting.length > 0) {
-      this.#turns -= 1;
+    while (this.#tokens >= 1 && this.#waiting.length > 0) {
+      this.#tokens -= 1;
       this.#waiting.shift()!(true);
     }
   }
@@ -85,21 +85,21 @@ export class Latencies {
   }
 }
 
-export interface LoadFigures {
+export interface LoadResults {
   readonly latencies: Latencies;
   /** The count of each error message. */
   readonly errors: ReadonlyMap<string, number>;
   readonly seconds: number;
 }
 
-const SLOWEST_SECONDS = 0.5;
-const DEVIATION_SECONDS = 0.1;
+const MAX_LATENCY_SECONDS = 0.5;
+const MAX_STDDEV_SECONDS = 0.1;
 /** The cluster must reach this fraction of the load's rate. */
-const SHARE = 0.9;
+const MIN_THROUGHPUT_RATIO = 0.9;
 
 /** The lines to print, and whether the cluster passes. */
 export function verdict(
-  { latencies, errors, seconds }: LoadFigures,
+  { latencies, errors, seconds }: LoadResults,
   rate: number,
 ): { lines: string[]; passed: boolean } {
   const lines: string[] = [];
@@ -115,15 +115,15 @@ export function verdict(
   }
   const throughput = seconds > 0 ? latencies.count / seconds : 0;
   const shown = `${Math.floor(throughput) + 1} writes/s`;
-  judge(throughput / rate > SHARE, `PASS: Throughput is ${shown}`, `FAIL: Throughput too low: ${shown}`);
+  judge(throughput / rate > MIN_THROUGHPUT_RATIO, `PASS: Throughput is ${shown}`, `FAIL: Throughput too low: ${shown}`);
   const slowest = `${latencies.slowest.toFixed(6)}s`;
   judge(
-    latencies.slowest <= SLOWEST_SECONDS,
+    latencies.slowest <= MAX_LATENCY_SECONDS,
     `PASS: Slowest request took ${slowest}`,
     `Slowest request took too long: ${slowest}`,
   );
   const deviation = `${latencies.deviation.toFixed(6)}s`;
-  judge(latencies.deviation <= DEVIATION_SECONDS, `PASS: Stddev is ${deviation}`, `Stddev too high: ${deviation}`);
+  judge(latencies.deviation <= MAX_STDDEV_SECONDS, `PASS: Stddev is ${deviation}`, `Stddev too high: ${deviation}`);
   lines.push(passed ? "PASS" : "FAIL");
   return { lines, passed };
 }

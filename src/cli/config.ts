@@ -6,8 +6,8 @@ import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import * as v from "valibot";
 import { StoreError } from "../base/errors.ts";
 import type { MemberTls } from "../node/tls.ts";
-import { quoted, typedAnywhere } from "../platform/node/own-command.ts";
-import { PAGE_MODES } from "../protocol/request-table.ts";
+import { quoted, runnableAnywhere } from "../platform/node/own-command.ts";
+import { UI_MODES } from "../protocol/request-table.ts";
 import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../replica/options.ts";
 import { AUTO_COMPACTION_MODES, parseRetention } from "../server/background/compactor.ts";
 import { DEFAULTS } from "../server/options.ts";
@@ -16,10 +16,10 @@ import { readFile, replaceFile } from "./files.ts";
 import {
   type ClusterOverrides,
   type ClusterSettings,
-  LEAST,
   LOG_LEVELS,
   type LogLevel,
-  NUMBERS,
+  MINIMUMS,
+  NUMERIC_SETTINGS,
   TLS_FILES,
   TLS_FLAGS,
 } from "./settings.ts";
@@ -29,7 +29,7 @@ const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 const WS_URL = /^(?:ws|http)s?:\/\/(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+):[0-9]{1,5}$/;
 
 /** Builds a schema for each setting in a table of settings.ts. */
-function rows<K extends string, T>(
+function schemasOf<K extends string, T>(
   table: Readonly<Record<K, string>>,
   schemaOf: (what: string, name: K) => T,
 ): Record<K, T> {
@@ -38,7 +38,7 @@ function rows<K extends string, T>(
 }
 const text = v.string("must be text");
 const count = (what: string, name: string) => {
-  const least = LEAST[name] ?? 1;
+  const least = MINIMUMS[name] ?? 1;
   return v.optional(
     v.pipe(
       v.number(`must be a number (${what})`),
@@ -48,14 +48,14 @@ const count = (what: string, name: string) => {
     ),
   );
 };
-const yesOrNo = (what: string) => v.optional(v.pipe(v.boolean("must be true or false"), v.description(what)));
+const optionalBoolean = (what: string) => v.optional(v.pipe(v.boolean("must be true or false"), v.description(what)));
 /** An advertise URL may have a path, because it may point to a proxy. */
-const REACHED_URL = /^(?:ws|http)s?:\/\/[^/?#@\s]+(\/[^?#\s]*)?$/;
+const ADVERTISE_URL = /^(?:ws|http)s?:\/\/[^/?#@\s]+(\/[^?#\s]*)?$/;
 const url = (what: string) => v.pipe(text, v.regex(WS_URL, "must look like ws://127.0.0.1:7400"), v.description(what));
-const reachedUrl = (what: string) =>
-  v.optional(v.pipe(text, v.regex(REACHED_URL, "must look like ws://n1.example:7400"), v.description(what)));
-const filled = (what: string) => v.optional(v.pipe(text, v.nonEmpty("must not be empty"), v.description(what)));
-const word = <const W extends readonly string[]>(words: W, what: string) =>
+const advertiseUrl = (what: string) =>
+  v.optional(v.pipe(text, v.regex(ADVERTISE_URL, "must look like ws://n1.example:7400"), v.description(what)));
+const nonEmptyString = (what: string) => v.optional(v.pipe(text, v.nonEmpty("must not be empty"), v.description(what)));
+const oneOf = <const W extends readonly string[]>(words: W, what: string) =>
   v.optional(v.pipe(v.picklist(words, `must be one of ${words.join(", ")}`), v.description(what)));
 
 const MemberSchema = v.strictObject({
@@ -66,15 +66,15 @@ const MemberSchema = v.strictObject({
   ),
   clientUrl: url("Where this member listens for clients."),
   peerUrl: url("Where this member listens for the other members."),
-  advertiseClientUrl: reachedUrl("Where clients reach this member, if not at clientUrl."),
-  advertisePeerUrl: reachedUrl("Where the other members reach this member, if not at peerUrl."),
-  dir: filled("This member's data directory. Default: <dir>/<name>."),
+  advertiseClientUrl: advertiseUrl("Where clients reach this member, if not at clientUrl."),
+  advertisePeerUrl: advertiseUrl("Where the other members reach this member, if not at peerUrl."),
+  dir: nonEmptyString("This member's data directory. Default: <dir>/<name>."),
 });
 
 /** The paths are the same on every host, and each host has its own files there. */
 const TlsSchema = v.strictObject({
-  ...rows(TLS_FILES, filled),
-  ...rows(TLS_FLAGS, yesOrNo),
+  ...schemasOf(TLS_FILES, nonEmptyString),
+  ...schemasOf(TLS_FLAGS, optionalBoolean),
 });
 
 export interface MemberConfig {
@@ -95,27 +95,27 @@ export interface ClusterConfig extends ClusterSettings {
 export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pipe(
   v.strictObject({
     $schema: v.optional(v.pipe(text, v.description("Where editors find this schema."))),
-    token: filled(
+    token: nonEmptyString(
       'The cluster token. The ids of the cluster and of its members are computed from it, so each cluster needs its own. Default: "quorate-cluster".',
     ),
-    dir: filled('Data directory; each member takes a folder in it. Default: "quorate-data".'),
+    dir: nonEmptyString('Data directory; each member takes a folder in it. Default: "quorate-data".'),
     members: v.pipe(
       v.array(MemberSchema, "must be a list of members"),
       v.minLength(1, "must name at least one member"),
       v.description("Every member of the cluster. All members start with the same list."),
     ),
-    secretFile: filled(
+    secretFile: nonEmptyString(
       "File that holds the cluster secret; members without certificates need it to listen for each other beyond loopback addresses.",
     ),
-    jwtKeyFile: filled(
+    jwtKeyFile: nonEmptyString(
       "File with public keys (PEM) or a secret, for JSON Web Tokens of users that another program has signed.",
     ),
-    jwtAudience: filled("The claim aud that JSON Web Tokens must have. Default: it is not checked."),
-    jwtIssuer: filled("The claim iss that JSON Web Tokens must have. Default: it is not checked."),
+    jwtAudience: nonEmptyString("The claim aud that JSON Web Tokens must have. Default: it is not checked."),
+    jwtIssuer: nonEmptyString("The claim iss that JSON Web Tokens must have. Default: it is not checked."),
     tls: v.optional(
       v.pipe(TlsSchema, v.description("Certificates, for addresses that begin with wss:// or https://. PEM files.")),
     ),
-    insecure: yesOrNo(
+    insecure: optionalBoolean(
       "Allows clients on other machines without certificates. Anyone who reaches a client port may read and write everything. Default: false.",
     ),
     allowedOrigins: v.optional(
@@ -124,10 +124,10 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
         v.description("Web origins whose pages may connect. Default: none."),
       ),
     ),
-    logLevel: word(LOG_LEVELS, 'Default: "warn".'),
-    ui: word(PAGE_MODES, 'What the web page at /ui/ may do. Default: "edit" on loopback addresses, else "read".'),
-    etcdApi: yesOrNo("Whether members serve etcd's gRPC and JSON API. Default: true."),
-    autoCompactionMode: word(
+    logLevel: oneOf(LOG_LEVELS, 'Default: "warn".'),
+    ui: oneOf(UI_MODES, 'What the web page at /ui/ may do. Default: "edit" on loopback addresses, else "read".'),
+    etcdApi: optionalBoolean("Whether members serve etcd's gRPC and JSON API. Default: true."),
+    autoCompactionMode: oneOf(
       AUTO_COMPACTION_MODES,
       'Whether old revisions are forgotten by time or by number. Default: "periodic".',
     ),
@@ -139,7 +139,7 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
         ),
       ),
     ),
-    ...rows(NUMBERS, count),
+    ...schemasOf(NUMERIC_SETTINGS, count),
   }),
   v.title("quorate cluster configuration"),
 );
@@ -167,16 +167,21 @@ export interface ResolvedCluster {
   readonly options: Pick<ClusterSettings, MemberSetting>;
 }
 
-type MemberSetting = keyof typeof NUMBERS | "ui" | "etcdApi" | "autoCompactionMode" | "autoCompactionRetention";
+type MemberSetting =
+  | keyof typeof NUMERIC_SETTINGS
+  | "ui"
+  | "etcdApi"
+  | "autoCompactionMode"
+  | "autoCompactionRetention";
 const MEMBER_SETTINGS = [
-  ...Object.keys(NUMBERS),
+  ...Object.keys(NUMERIC_SETTINGS),
   "ui",
   "etcdApi",
   "autoCompactionMode",
   "autoCompactionRetention",
 ] as MemberSetting[];
 
-function bad(file: string, what: string): never {
+function throwBadConfig(file: string, what: string): never {
   throw new StoreError("BAD_CONFIG", { message: `${file}: ${what}` });
 }
 
@@ -195,71 +200,78 @@ export function parseClusterConfig(input: unknown, file: string): ClusterConfig 
   if (!parsed.success) {
     const issue = parsed.issues[0];
     const field = fieldName(issue);
-    if (field === "") return bad(file, "must be a JSON object");
+    if (field === "") return throwBadConfig(file, "must be a JSON object");
     if (issue.type === "strict_object") {
-      if (issue.expected === "never") return bad(file, `unknown field "${field}"`);
-      return bad(
+      if (issue.expected === "never") return throwBadConfig(file, `unknown field "${field}"`);
+      return throwBadConfig(
         file,
         issue.received === "undefined" ? `field "${field}" is missing` : `field "${field}" must be an object`,
       );
     }
-    return bad(file, `field "${field}" ${issue.message}`);
+    return throwBadConfig(file, `field "${field}" ${issue.message}`);
   }
-  checkTogether(parsed.output, file);
+  checkCrossFieldRules(parsed.output, file);
   return parsed.output;
 }
 
 /** Validates the rules that span several fields. */
-function checkTogether(config: ClusterConfig, file: string): void {
+function checkCrossFieldRules(config: ClusterConfig, file: string): void {
   const seen = new Map<string, string>();
   for (const [i, member] of config.members.entries()) {
     for (const field of ["name", "clientUrl", "peerUrl"] as const) {
       const where = `members[${i}].${field}`;
       const key = `${field === "name" ? "name" : "url"} ${member[field]}`;
       const first = seen.get(key);
-      if (first !== undefined) bad(file, `field "${where}" repeats "${first}" (${member[field]})`);
+      if (first !== undefined) throwBadConfig(file, `field "${where}" repeats "${first}" (${member[field]})`);
       seen.set(key, where);
       if (field !== "name") checkPort(member[field], where, file);
     }
   }
   for (const [i, { advertiseClientUrl, advertisePeerUrl, peerUrl }] of config.members.entries()) {
-    if (advertiseClientUrl !== undefined) checkReached(advertiseClientUrl, `members[${i}].advertiseClientUrl`, file);
-    if (advertisePeerUrl !== undefined) checkReached(advertisePeerUrl, `members[${i}].advertisePeerUrl`, file);
+    if (advertiseClientUrl !== undefined)
+      checkAdvertiseUrl(advertiseClientUrl, `members[${i}].advertiseClientUrl`, file);
+    if (advertisePeerUrl !== undefined) checkAdvertiseUrl(advertisePeerUrl, `members[${i}].advertisePeerUrl`, file);
     else if (config.members.length > 1 && isUnspecified(parseAddress(peerUrl).host)) {
-      bad(file, `field "members[${i}].advertisePeerUrl" is missing: ${peerUrl} does not say where the others reach it`);
+      throwBadConfig(
+        file,
+        `field "members[${i}].advertisePeerUrl" is missing: ${peerUrl} does not say where the others reach it`,
+      );
     }
   }
-  checkTimes(config, file);
+  checkTimeouts(config, file);
 }
 
 function checkPort(text: string, where: string, file: string): void {
   const port = Number(text.slice(text.lastIndexOf(":") + 1));
-  if (port < 1 || port > 65_535) bad(file, `field "${where}" has no valid port (1 to 65535): ${text}`);
+  if (port < 1 || port > 65_535) throwBadConfig(file, `field "${where}" has no valid port (1 to 65535): ${text}`);
 }
 
-function checkReached(url: string, where: string, file: string): void {
+function checkAdvertiseUrl(url: string, where: string, file: string): void {
   try {
     parseReachableAddress(url);
   } catch (error) {
-    bad(file, `field "${where}": ${(error as Error).message.replace(/^quorate: /, "")}`);
+    throwBadConfig(file, `field "${where}": ${(error as Error).message.replace(/^quorate: /, "")}`);
   }
 }
 
-function checkTimes({ heartbeatIntervalMs, electionTimeoutMs }: ClusterSettings, file: string): void {
+function checkTimeouts({ heartbeatIntervalMs, electionTimeoutMs }: ClusterSettings, file: string): void {
   const heartbeat = heartbeatIntervalMs ?? DEFAULTS.heartbeatIntervalMs;
   const election = electionTimeoutMs ?? DEFAULTS.electionTimeoutMs;
   if (heartbeat < DEFAULTS.tickMs) {
-    bad(file, `field "heartbeatIntervalMs" (${heartbeat}) must be at least ${DEFAULTS.tickMs}`);
+    throwBadConfig(file, `field "heartbeatIntervalMs" (${heartbeat}) must be at least ${DEFAULTS.tickMs}`);
   }
   if (election < 5 * heartbeat)
-    bad(file, `field "electionTimeoutMs" (${election}) must be at least 5 times "heartbeatIntervalMs" (${heartbeat})`);
+    throwBadConfig(
+      file,
+      `field "electionTimeoutMs" (${election}) must be at least 5 times "heartbeatIntervalMs" (${heartbeat})`,
+    );
 }
 
 function checkAutoCompaction({ autoCompactionMode, autoCompactionRetention }: ClusterSettings, file: string): void {
   try {
     parseRetention(autoCompactionMode ?? DEFAULTS.autoCompactionMode, autoCompactionRetention);
   } catch (error) {
-    if (StoreError.is(error)) bad(file, error.message.replace(/^quorate: /, ""));
+    if (StoreError.is(error)) throwBadConfig(file, error.message.replace(/^quorate: /, ""));
     throw error;
   }
 }
@@ -270,7 +282,7 @@ export function readClusterConfig(file: string): ClusterConfig {
   try {
     json = JSON.parse(text);
   } catch (error) {
-    return bad(basename(file), `not valid JSON: ${(error as Error).message.split("\n")[0]}`);
+    return throwBadConfig(basename(file), `not valid JSON: ${(error as Error).message.split("\n")[0]}`);
   }
   return parseClusterConfig(json, basename(file));
 }
@@ -287,7 +299,7 @@ export function memberUrls(
 }
 
 /** The members with their advertise URLs. */
-export function membersReached(members: readonly MemberConfig[]): readonly StaticMember[] {
+export function advertisedMembers(members: readonly MemberConfig[]): readonly StaticMember[] {
   return members.map(({ name, clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl }) => ({
     name,
     peerUrl: advertisePeerUrl ?? peerUrl,
@@ -329,7 +341,7 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
   const given = MEMBER_SETTINGS.map((name) => [name, overrides[name] ?? file?.[name]] as const);
   const options: ClusterSettings = Object.fromEntries(given.filter(([, value]) => value !== undefined));
   const where = overrides.config === undefined ? "settings" : basename(overrides.config);
-  checkTimes(options, where);
+  checkTimeouts(options, where);
   checkAutoCompaction(options, where);
 
   return {
@@ -375,7 +387,7 @@ export function toClusterConfig({ options, ...shared }: ResolvedCluster): Cluste
 
 /** The command that starts one member of the file, from any working directory. */
 export function startCommand(name: string, file: string): string {
-  return typedAnywhere(`quorate server --name ${name} --config ${quoted(resolve(file))}`);
+  return runnableAnywhere(`quorate server --name ${name} --config ${quoted(resolve(file))}`);
 }
 
 /**

@@ -8,7 +8,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { type GetOpResult, rangeRequest } from "../client/kv.ts";
 import { op } from "../client/txn.ts";
-import { isTemporary } from "../concurrency/call-context.ts";
+import { isRetryable } from "../concurrency/call-context.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeResult, Response } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pagination.ts";
@@ -26,17 +26,17 @@ export interface KeyDifference {
   readonly difference: Difference;
 }
 
-export interface Counted {
+export interface KeyCounts {
   readonly keys: number;
   /** Keys that are attached to a lease. */
   readonly leased: number;
 }
 
 export interface Comparison {
-  readonly from: Counted;
-  readonly to: Counted;
+  readonly from: KeyCounts;
+  readonly to: KeyCounts;
   readonly counts: Readonly<Record<Difference, number>>;
-  /** The first keys that differ, at most `LISTED_MAX`. */
+  /** The first keys that differ, at most `MAX_LISTED`. */
   readonly found: readonly KeyDifference[];
 }
 
@@ -44,7 +44,7 @@ export interface PairsOptions {
   /** Compare only keys with this prefix. */
   readonly prefix: Uint8Array;
   readonly call: CallLimits;
-  readonly onProgress: (compared: number, about: number) => void;
+  readonly onProgress: (compared: number, estimatedTotal: number) => void;
 }
 
 export interface ComparisonOptions extends PairsOptions {
@@ -53,61 +53,61 @@ export interface ComparisonOptions extends PairsOptions {
 }
 
 /** With this many differences, the clusters are clearly not copies of each other, so no key is rechecked. */
-export const LISTED_MAX = 10_000;
+export const MAX_LISTED = 10_000;
 /**
  * The marker key that a running `quorate mirror` keeps in the destination. The comparison ignores it. It begins with
  * the mirrored prefix, because the mirror's user may have no permission for other keys.
  */
-export const markOf = ({ prefix }: Pick<PairsOptions, "prefix">): Uint8Array =>
+export const mirrorMarkerKey = ({ prefix }: Pick<PairsOptions, "prefix">): Uint8Array =>
   concatBytes([prefix, encodeUtf8("quorate/mirror")]);
-const LOOK_MS = 200;
-const PATIENCE_MS = 60_000;
+const POLL_MS = 200;
+const RETRY_TIMEOUT_MS = 60_000;
 /** How many keys are rechecked in one request. */
-const LOOKS = 32;
+const RECHECK_BATCH = 32;
 
 /** A cursor over the keys of one cluster. It prefetches the next page while the caller consumes the current one. */
-class Side {
+class KeyCursor {
   readonly #pages: AsyncGenerator<Response<RangeResult>, void, undefined>;
-  #coming: Promise<IteratorResult<Response<RangeResult>, void>>;
+  #nextPage: Promise<IteratorResult<Response<RangeResult>, void>>;
   #page: readonly KeyValue[] = [];
   #at = 0;
-  readonly #mark: Uint8Array;
+  readonly #markerKey: Uint8Array;
   keys = 0;
   leased = 0;
 
   constructor(client: Client, { prefix, call }: PairsOptions) {
-    this.#mark = markOf({ prefix });
+    this.#markerKey = mirrorMarkerKey({ prefix });
     // Read each page at the latest revision, because the first page's revision may be compacted during a long
     // comparison.
     this.#pages = pagesOf(rangeRequest(prefix, { prefix: true }), (page) =>
-      patiently(client, call, () => client.request({ ...page, revision: undefined }, call)),
+      withRetry(client, call, () => client.request({ ...page, revision: undefined }, call)),
     );
-    this.#coming = this.#read();
+    this.#nextPage = this.#read();
   }
 
   /** Returns the next key-value without advancing. `take` advances. */
   async peek(): Promise<KeyValue | undefined> {
     while (this.#at === this.#page.length) {
-      const { value } = await this.#coming;
+      const { value } = await this.#nextPage;
       if (value === undefined) return undefined;
       this.#page = value.result.kvs;
       this.#at = 0;
-      this.#coming = this.#read();
+      this.#nextPage = this.#read();
     }
     return this.#page[this.#at];
   }
 
   take(): void {
     const kv = this.#page[this.#at++]!;
-    if (equalBytes(kv.key, this.#mark)) return;
+    if (equalBytes(kv.key, this.#markerKey)) return;
     this.keys += 1;
     if (kv.lease !== 0n) this.leased += 1;
   }
 
   #read(): Promise<IteratorResult<Response<RangeResult>, void>> {
-    const coming = this.#pages.next();
-    coming.catch(() => {}); // `peek` reports the error.
-    return coming;
+    const nextPage = this.#pages.next();
+    nextPage.catch(() => {}); // `peek` reports the error.
+    return nextPage;
   }
 }
 
@@ -131,15 +131,15 @@ export class Pairs {
   readonly #options: PairsOptions;
   readonly #from: Client;
   readonly #to: Client;
-  readonly from: Side;
-  readonly to: Side;
+  readonly from: KeyCursor;
+  readonly to: KeyCursor;
 
   constructor(from: Client, to: Client, options: PairsOptions) {
     this.#options = options;
     this.#from = from;
     this.#to = to;
-    this.from = new Side(from, options);
-    this.to = new Side(to, options);
+    this.from = new KeyCursor(from, options);
+    this.to = new KeyCursor(to, options);
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Pair> {
@@ -147,17 +147,17 @@ export class Pairs {
     const counts = [this.#from, this.#to].map((client) =>
       client.get(prefix, { ...call, prefix: true, countOnly: true }),
     );
-    const mark = markOf(this.#options);
-    const about = (await Promise.all(counts))[0]!.count;
+    const markerKey = mirrorMarkerKey(this.#options);
+    const estimatedTotal = (await Promise.all(counts))[0]!.count;
     for (;;) {
       const [mine, theirs] = [await this.from.peek(), await this.to.peek()];
       if (mine === undefined && theirs === undefined) return;
       const order = mine === undefined ? 1 : theirs === undefined ? -1 : compareBytes(mine.key, theirs.key);
       if (order <= 0) this.from.take();
       if (order >= 0) this.to.take();
-      onProgress(this.from.keys, Math.max(about, this.from.keys));
+      onProgress(this.from.keys, Math.max(estimatedTotal, this.from.keys));
       const { key } = (order <= 0 ? mine : theirs)!;
-      if (equalBytes(key, mark)) continue;
+      if (equalBytes(key, markerKey)) continue;
       yield { key, from: order <= 0 ? mine : undefined, to: order >= 0 ? theirs : undefined };
     }
   }
@@ -171,12 +171,12 @@ export async function compareClusters(from: Client, to: Client, options: Compari
   for await (const pair of pairs) {
     const difference = differenceOf(pair.from, pair.to);
     if (difference === undefined) continue;
-    if (found.length < LISTED_MAX) found.push({ key: pair.key, difference });
+    if (found.length < MAX_LISTED) found.push({ key: pair.key, difference });
     else counts[difference] += 1;
   }
   const until = performance.now() + settleMs;
-  while (found.length > 0 && found.length < LISTED_MAX && performance.now() < until) {
-    await delay(LOOK_MS, undefined, { signal: call.signal }).catch(() => {});
+  while (found.length > 0 && found.length < MAX_LISTED && performance.now() < until) {
+    await delay(POLL_MS, undefined, { signal: call.signal }).catch(() => {});
     found = await stillDifferent(from, to, found, call);
   }
   for (const { difference } of found) counts[difference] += 1;
@@ -195,8 +195,8 @@ async function stillDifferent(
   call: CallLimits,
 ): Promise<KeyDifference[]> {
   const left: KeyDifference[] = [];
-  for (let i = 0; i < found.length; i += LOOKS) {
-    const keys = found.slice(i, i + LOOKS).map(({ key }) => key);
+  for (let i = 0; i < found.length; i += RECHECK_BATCH) {
+    const keys = found.slice(i, i + RECHECK_BATCH).map(({ key }) => key);
     // A write between the two reads looks like a difference. The caller rechecks such keys.
     const theirs = await read(to, keys, call);
     const mine = await read(from, keys, call);
@@ -215,7 +215,7 @@ async function read(
 ): Promise<readonly (KeyValue | undefined)[]> {
   const gets = keys.map((key) => op.get(key));
   try {
-    const { results } = await patiently(client, call, () =>
+    const { results } = await withRetry(client, call, () =>
       client
         .txn(call)
         .then(...gets)
@@ -230,14 +230,14 @@ async function read(
 }
 
 /** Retries a read, so that a transient error does not abort a long comparison. */
-async function patiently<T>(client: Client, { signal }: CallLimits, read: () => Promise<T>): Promise<T> {
-  const until = performance.now() + PATIENCE_MS;
+async function withRetry<T>(client: Client, { signal }: CallLimits, read: () => Promise<T>): Promise<T> {
+  const until = performance.now() + RETRY_TIMEOUT_MS;
   for (;;) {
     try {
       return await read();
     } catch (error) {
-      if (signal.aborted || !isTemporary(error, client) || performance.now() > until) throw error;
-      await delay(LOOK_MS, undefined, { signal });
+      if (signal.aborted || !isRetryable(error, client) || performance.now() > until) throw error;
+      await delay(POLL_MS, undefined, { signal });
     }
   }
 }

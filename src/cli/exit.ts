@@ -1,6 +1,6 @@
 import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
-import { ownCommand, typedAnywhere } from "../platform/node/own-command.ts";
-import { NO_LOGIN } from "../protocol/identity.ts";
+import { ownCommand, runnableAnywhere } from "../platform/node/own-command.ts";
+import { USER_EMPTY } from "../protocol/identity.ts";
 
 export const EXIT = {
   ok: 0,
@@ -12,7 +12,7 @@ export const EXIT = {
   io: 6,
   badArguments: 128,
   /** The reader of stdout has closed the pipe. SIGPIPE kills etcdctl in this case, and a shell reports this code. */
-  unread: 141,
+  brokenPipe: 141,
 } as const;
 
 export type Exit = keyof typeof EXIT;
@@ -33,7 +33,7 @@ export function fail(exit: Exit, message: string): never {
 }
 
 /** Exits without an error message, because the command has already printed its output. */
-export class Ended extends Error {
+export class SilentExit extends Error {
   override readonly name = "Ended";
   readonly exitCode: number;
 
@@ -49,7 +49,7 @@ const EXIT_OF: Partial<Record<ErrorCode, Exit>> = {
 };
 
 export function exitCodeOf(error: unknown): number {
-  if (error instanceof Ended) return error.exitCode;
+  if (error instanceof SilentExit) return error.exitCode;
   if (error instanceof CommandError) return EXIT[error.exit];
   return EXIT[(StoreError.is(error) ? EXIT_OF[error.code] : undefined) ?? "error"];
 }
@@ -58,14 +58,14 @@ export function exitCodeOf(error: unknown): number {
  * Rewrites the `quorate` commands in a text so that the user can run them as shown. A command on its own line works in
  * any directory.
  */
-export function typed(text: string): string {
+export function withRunnableCommands(text: string): string {
   return text
-    .replaceAll(/^( *)(quorate \S.*)$/gm, (_, indent: string, command: string) => indent + typedAnywhere(command))
+    .replaceAll(/^( *)(quorate \S.*)$/gm, (_, indent: string, command: string) => indent + runnableAnywhere(command))
     .replaceAll(/(?<=`|\$ )quorate (?=\S)/g, `${ownCommand().word} `);
 }
 
 /** Hints for errors whose message does not say what to do. */
-const REMEDIES: Partial<Record<string, string>> = {
+const HINTS: Partial<Record<string, string>> = {
   UNAVAILABLE:
     "start it again in the folder where it ran, because its data is there, or name other members with --endpoints; `quorate cluster` starts a new cluster",
   ADDRESS_IN_USE:
@@ -79,7 +79,7 @@ const REMEDIES: Partial<Record<string, string>> = {
 };
 
 /** A hint on how to restart a missing member. Without it, the user might start a new, empty cluster. */
-function restartOf({ details: { missingMembers: names } }: StoreError): string | undefined {
+function restartHint({ details: { missingMembers: names } }: StoreError): string | undefined {
   if (names === undefined) return undefined;
   const name = String(names).split(",")[0]!;
   // A member that was added but never started has no name, only an address.
@@ -91,7 +91,7 @@ function restartOf({ details: { missingMembers: names } }: StoreError): string |
 /** The error's message, with hints added to etcd's authentication errors, which do not say what to do. */
 export function textOf(error: unknown): string {
   return messageOf(error)
-    .replace(NO_LOGIN, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
+    .replace(USER_EMPTY, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
     .replace(
       /ID or password$/,
       "$& (nobody knows the one of root? docs/operations/authentication.md#the-password-of-root-is-lost)",
@@ -101,10 +101,10 @@ export function textOf(error: unknown): string {
 /** The error's message on one line, with a hint on what to do. */
 export function reasonOf(error: unknown): string {
   const text = textOf(error);
-  const remedy = StoreError.is(error) ? (restartOf(error) ?? REMEDIES[error.code]) : undefined;
+  const hint = StoreError.is(error) ? (restartHint(error) ?? HINTS[error.code]) : undefined;
   // The argument parser prefixes its messages with "error: ", and adds a second line.
   const line = text.replace(/^error: /, "").replace(/\s*\n\s*/g, " ");
-  return typed(remedy === undefined ? line : `${line} (${remedy})`);
+  return withRunnableCommands(hint === undefined ? line : `${line} (${hint})`);
 }
 
 /**

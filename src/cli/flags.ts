@@ -2,7 +2,7 @@
  * The flags of `get`, `put`, `del` and `watch`. They also apply to the input lines of `txn` and interactive `watch`.
  */
 import { Command } from "commander";
-import { wholeNumber, withPlainSwitches } from "./globals.ts";
+import { normalizeBooleanFlags, wholeNumber } from "./globals.ts";
 
 export interface GetFlags {
   readonly consistency: string;
@@ -86,11 +86,11 @@ export function addWatchFlags<C extends Command>(command: C): C {
 }
 
 /** Parses an input line of an interactive command. Throws a descriptive error if it is invalid. */
-export function parseTyped(words: readonly string[], addFlags: (command: Command) => Command): Command {
+export function parseInputLine(words: readonly string[], addFlags: (command: Command) => Command): Command {
   const command = addFlags(new Command())
     .argument("[words...]")
     .exitOverride()
     .helpOption(false)
     .configureOutput({ outputError: () => {} });
-  return command.parse(withPlainSwitches(words, command.options), { from: "user" });
+  return command.parse(normalizeBooleanFlags(words, command.options), { from: "user" });
 }

@@ -7,12 +7,12 @@ import type { Client } from "../client/client.ts";
 import type { ConnectOptions } from "../node/connect.ts";
 import type { ClientTls } from "../node/tls.ts";
 import { silent } from "../platform/log.ts";
-import { LONGEST_MS } from "../platform/node/clock.ts";
+import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
-import { CommandError, Ended, EXIT, fail, reasonOf, typed } from "./exit.ts";
+import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
 import { type Format, formatOf } from "./formats.ts";
-import type { About } from "./output.ts";
+import type { OutputDetails } from "./output.ts";
 
 export interface Globals {
   readonly endpoints: readonly string[];
@@ -34,7 +34,7 @@ export interface CallLimits {
 }
 
 /** On these signals the command first closes its sessions, which releases its locks. */
-const ENDING: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"];
+const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"];
 
 const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 
@@ -47,7 +47,7 @@ export function parseDuration(text: string): number {
   for (const [, amount, , unit] of text.matchAll(/([0-9]+(\.[0-9]+)?)(ms|s|m|h)/g))
     total += Number(amount) * UNITS[unit!]!;
   if (total <= 0) throw new InvalidArgumentError("A duration must be longer than zero.");
-  if (total > LONGEST_MS) throw new InvalidArgumentError("A duration must be at most 24 days (596h).");
+  if (total > MAX_TIMER_MS) throw new InvalidArgumentError("A duration must be at most 24 days (596h).");
   return total;
 }
 
@@ -66,7 +66,7 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
 }
 
 /** Parses a boolean flag. With `false`, a flag can override a `true` from the configuration file. */
-export function yesOrNo(text: string): boolean {
+export function parseBoolean(text: string): boolean {
   if (text === "true" || text === "1") return true;
   if (text === "false" || text === "0") return false;
   throw new InvalidArgumentError("Write true or false.");
@@ -80,46 +80,50 @@ export function commaList(text: string): readonly string[] {
 }
 
 /** The environment variable to read: `QUORATE_<NAME>`, or `ETCDCTL_<NAME>` if only that one is set. */
-export function variable(name: string): string {
+export function envName(name: string): string {
   const [own, etcdctl] = [`QUORATE_${name}`, `ETCDCTL_${name}`];
   return process.env[own] === undefined && process.env[etcdctl] !== undefined ? etcdctl : own;
 }
 
-function isSet(name: string): boolean {
-  return /^(1|t|true)$/i.test(process.env[variable(name)] ?? "");
+function isEnvTrue(name: string): boolean {
+  return /^(1|t|true)$/i.test(process.env[envName(name)] ?? "");
 }
 
 /** A global flag of all client commands. etcdctl has the same ones. */
-function shared(flags: string, description: string): Option {
+function globalOption(flags: string, description: string): Option {
   const option = new Option(flags, description);
-  return option.env(variable(constantCase(option.name())));
+  return option.env(envName(constantCase(option.name())));
 }
 
 export function addGlobalOptions(program: Command): void {
   program
     .addOption(
-      shared("--endpoints <list>", "members to talk to, host:port separated by commas")
+      globalOption("--endpoints <list>", "members to talk to, host:port separated by commas")
         .argParser(commaList)
         .default(DEFAULT_ENDPOINTS.split(","), DEFAULT_ENDPOINTS),
     )
-    .addOption(shared("-w, --write-out <format>", "output format: simple, table or json").default("simple"))
+    .addOption(globalOption("-w, --write-out <format>", "output format: simple, table or json").default("simple"))
     .option("--hex", "print bytes as \\x61\\x62 and ids as hexadecimal text (env: QUORATE_HEX)")
     .addOption(
-      shared("--dial-timeout <duration>", "time to reach a member").argParser(parseDuration).default(2_000, "2s"),
+      globalOption("--dial-timeout <duration>", "time to reach a member").argParser(parseDuration).default(2_000, "2s"),
     )
     .addOption(
-      shared("--command-timeout <duration>", "time for one request").argParser(parseDuration).default(5_000, "5s"),
+      globalOption("--command-timeout <duration>", "time for one request")
+        .argParser(parseDuration)
+        .default(5_000, "5s"),
     )
-    .addOption(shared("--cacert <file>", "authorities that sign the members' certificates; turns TLS on"))
-    .addOption(shared("--cert <file>", "certificate of this client"))
-    .addOption(shared("--key <file>", "key of --cert"))
+    .addOption(globalOption("--cacert <file>", "authorities that sign the members' certificates; turns TLS on"))
+    .addOption(globalOption("--cert <file>", "certificate of this client"))
+    .addOption(globalOption("--key <file>", "key of --cert"))
     .option(
       "--insecure-skip-tls-verify",
       "accept any certificate from members; turns TLS on (env: QUORATE_INSECURE_SKIP_TLS_VERIFY)",
     )
-    .addOption(shared("--user <name[:password]>", "user to log in as; without a password, the command asks for it"))
-    .addOption(shared("--password <password>", "password of --user"))
-    .addOption(shared("--auth-jwt-token <token>", "JSON Web Token to log in with, instead of --user"));
+    .addOption(
+      globalOption("--user <name[:password]>", "user to log in as; without a password, the command asks for it"),
+    )
+    .addOption(globalOption("--password <password>", "password of --user"))
+    .addOption(globalOption("--auth-jwt-token <token>", "JSON Web Token to log in with, instead of --user"));
 }
 
 export function userOf(given: Readonly<Record<string, string | undefined>>): Globals["user"] {
@@ -129,16 +133,16 @@ export function userOf(given: Readonly<Record<string, string | undefined>>): Glo
     if (password === "") return undefined;
     fail("badArguments", "a password is given, but no user: set --user");
   }
-  if (password !== "") return hidden({ name: user, password });
+  if (password !== "") return redactPassword({ name: user, password });
   const colon = user.indexOf(":");
-  return colon < 0 ? { name: user } : hidden({ name: user.slice(0, colon), password: user.slice(colon + 1) });
+  return colon < 0 ? { name: user } : redactPassword({ name: user.slice(0, colon), password: user.slice(colon + 1) });
 }
 
 /**
  * Redacts the password in the process title, because every local user can read a process's arguments, for example with
  * `ps`.
  */
-function hidden<T extends { readonly password: string }>(user: T): T {
+function redactPassword<T extends { readonly password: string }>(user: T): T {
   const words = process.argv.join(" ");
   if (user.password !== "" && words.includes(user.password)) process.title = words.replaceAll(user.password, "***");
   return user;
@@ -150,7 +154,7 @@ function tlsOf(options: Readonly<Record<string, string | true | undefined>>): Cl
     trustedCaFile: file("cacert"),
     certFile: file("cert"),
     keyFile: file("key"),
-    insecureSkipVerify: options.insecureSkipTlsVerify === true || isSet("INSECURE_SKIP_TLS_VERIFY") || undefined,
+    insecureSkipVerify: options.insecureSkipTlsVerify === true || isEnvTrue("INSECURE_SKIP_TLS_VERIFY") || undefined,
   };
   if (tls.certFile !== undefined && tls.keyFile === undefined) fail("badArguments", "--cert needs its key: set --key");
   if (tls.keyFile !== undefined && tls.certFile === undefined)
@@ -159,12 +163,12 @@ function tlsOf(options: Readonly<Record<string, string | true | undefined>>): Cl
 }
 
 export function globalsOf(command: Command): Globals {
-  refuseVariables();
+  checkEtcdctlEnv();
   const all = command.optsWithGlobals();
   return {
     endpoints: all.endpoints as readonly string[],
     format: formatOf(command),
-    hex: all.hex === true || isSet("HEX"),
+    hex: all.hex === true || isEnvTrue("HEX"),
     dialTimeoutMs: Number(all.dialTimeout),
     commandTimeoutMs: Number(all.commandTimeout),
     tls: tlsOf(all),
@@ -184,15 +188,15 @@ export async function withClient<T>(
 ): Promise<T> {
   const interrupt = new AbortController();
   const onSignal = (): void => interrupt.abort();
-  let isUnread = false;
-  const onUnread = (): void => {
-    isUnread = true;
+  let isPipeBroken = false;
+  const onBrokenPipe = (): void => {
+    isPipeBroken = true;
     interrupt.abort();
   };
   // Some commands open a client for each endpoint. Node.js would warn of a leak from the eleventh listener on.
   setMaxListeners(0, process, process.stdout);
-  for (const signal of ENDING) process.on(signal, onSignal);
-  process.stdout.on("error", onUnread);
+  for (const signal of SHUTDOWN_SIGNALS) process.on(signal, onSignal);
+  process.stdout.on("error", onBrokenPipe);
   try {
     const { connect } = await import("../node/connect.ts");
     // etcdctl's writes have no sequence numbers either. They would cost a second log entry, to register the client
@@ -204,16 +208,16 @@ export async function withClient<T>(
     } finally {
       await client.close();
     }
-    if (isUnread) throw new Ended(EXIT.unread);
+    if (isPipeBroken) throw new SilentExit(EXIT.brokenPipe);
     return result;
   } catch (error) {
-    if (isUnread) throw new Ended(EXIT.unread);
+    if (isPipeBroken) throw new SilentExit(EXIT.brokenPipe);
     // If the command ran a child process, keep the child's exit code.
-    if (interrupt.signal.aborted && !(error instanceof Ended)) fail("interrupted", "interrupted");
+    if (interrupt.signal.aborted && !(error instanceof SilentExit)) fail("interrupted", "interrupted");
     throw error;
   } finally {
-    for (const signal of ENDING) process.off(signal, onSignal);
-    process.stdout.off("error", onUnread);
+    for (const signal of SHUTDOWN_SIGNALS) process.off(signal, onSignal);
+    process.stdout.off("error", onBrokenPipe);
   }
 }
 
@@ -221,9 +225,9 @@ export async function withClient<T>(
  * For commands that would otherwise wait forever: first requests the member list from one member, so that a mistyped
  * address is an error. If there is no quorum, a warning names the missing members.
  */
-export async function reach(client: Client, call: CallLimits): Promise<void> {
+export async function requireReachable(client: Client, call: CallLimits): Promise<void> {
   await client.members.list({ ...call, linearizable: false });
-  void warnOfMissing(client, call);
+  void warnIfNoQuorum(client, call);
 }
 
 /**
@@ -238,7 +242,7 @@ export async function requireRunning(client: Client, endpoints: readonly string[
 }
 
 /** Warns if the quorum is lost. */
-export async function warnOfMissing(client: Client, call: CallLimits): Promise<void> {
+export async function warnIfNoQuorum(client: Client, call: CallLimits): Promise<void> {
   const error: unknown = await client.members.list(call).catch((error: unknown) => error);
   if (StoreError.is(error) && "missingMembers" in error.details) {
     process.stderr.write(`warning: ${reasonOf(error)}\n`);
@@ -262,16 +266,16 @@ export async function connectionOf({
   let { password } = user;
   if (password === undefined) {
     // A command with several clients prompts only once.
-    const asked =
-      prompted.get(user.name) ?? askHidden(prompted.size === 0 ? "Password: " : `Password of ${user.name}: `);
-    prompted.set(user.name, asked);
-    password = await asked;
+    const prompt =
+      prompted.get(user.name) ?? promptHidden(prompted.size === 0 ? "Password: " : `Password of ${user.name}: `);
+    prompted.set(user.name, prompt);
+    password = await prompt;
   }
   return { ...always, username: user.name, password };
 }
 
 /** Reads a line from the terminal without echo. `otherwise` is the error message if there is no terminal. */
-export async function askHidden(
+export async function promptHidden(
   question: string,
   otherwise: string = "--user has no password: write --user name:password",
 ): Promise<string> {
@@ -292,11 +296,11 @@ export async function askHidden(
 }
 
 /** Sends one request and prints its response. `about` has the details that the response does not contain. */
-export async function ask(globals: Globals, request: Request, about?: About): Promise<void> {
+export async function requestAndPrint(globals: Globals, request: Request, about?: OutputDetails): Promise<void> {
   await withClient(globals, async (client, call) => print(globals, await client.request(request, call), about));
 }
 
-export async function print(globals: Globals, response: Response, about?: About): Promise<void> {
+export async function print(globals: Globals, response: Response, about?: OutputDetails): Promise<void> {
   const { formatResponse } = await import("./output.ts");
   process.stdout.write(formatResponse(response, { ...globals, ...about }));
 }
@@ -320,12 +324,12 @@ export async function readStdin(what: string): Promise<Uint8Array> {
 }
 
 /** Environment variables that quorate reads, and those that it can safely ignore. */
-const KNOWN =
+const KNOWN_ENV =
   /^ETCDCTL_(ENDPOINTS|CERT|KEY|CACERT|WRITE_OUT|HEX|DIAL_TIMEOUT|COMMAND_TIMEOUT|WATCH_KEY|WATCH_RANGE_END|USER|PASSWORD|AUTH_JWT_TOKEN|API|DEBUG|INSECURE_.*)$/;
 
-function refuseVariables(): void {
+function checkEtcdctlEnv(): void {
   for (const [name, value] of Object.entries(process.env)) {
-    if (!name.startsWith("ETCDCTL_") || value === "" || KNOWN.test(name)) continue;
+    if (!name.startsWith("ETCDCTL_") || value === "" || KNOWN_ENV.test(name)) continue;
     // quorate has no DNS discovery. If it ignored this variable, a command could write to the wrong cluster.
     if (/^ETCDCTL_DISCOVERY_SRV(_NAME)?$/.test(name)) {
       fail("badArguments", `${name} is set, but name the members with --endpoints; unset it`);
@@ -365,12 +369,15 @@ export class QuorateCommand extends Command {
 
   /** A boolean setting. The flag alone means true. */
   switch(flag: string, description: string): this {
-    return this.addOption(setting(flag, "[bool]", description).preset("true").argParser(yesOrNo));
+    return this.addOption(setting(flag, "[bool]", description).preset("true").argParser(parseBoolean));
   }
 
   /** Shows these lines in the help. */
   examples(...lines: readonly string[]): this {
-    return this.addHelpText("after", typed(`\nExample:\n${lines.map((line) => `  ${line}`).join("\n")}`));
+    return this.addHelpText(
+      "after",
+      withRunnableCommands(`\nExample:\n${lines.map((line) => `  ${line}`).join("\n")}`),
+    );
   }
 
   /** `use` gets the global flags, then this command's arguments, and then its own flags. */
@@ -382,7 +389,7 @@ export class QuorateCommand extends Command {
 /**
  * Rewrites `--prefix=true` to `--prefix`, and removes `--prefix=false`. Go's flag syntax, and so etcdctl, allows both.
  */
-export function withPlainSwitches(words: readonly string[], options: readonly Option[]): readonly string[] {
+export function normalizeBooleanFlags(words: readonly string[], options: readonly Option[]): readonly string[] {
   const switches = options.flatMap(({ long, required, optional }) => (required || optional ? [] : [long]));
   const dashes = words.indexOf("--");
   return words.flatMap((word, i) => {

@@ -37,7 +37,7 @@ function isList(value: Json): value is readonly Json[] {
 }
 
 /** Go's `omitempty`: omits empty values, but not empty structs. */
-export function some(value: Json | undefined): Json | undefined {
+export function omitEmpty(value: Json | undefined): Json | undefined {
   return value && (!isList(value) || value.length > 0) ? value : undefined;
 }
 
@@ -59,7 +59,7 @@ function resultJson(result: Result, hexIds?: boolean): JsonObject {
   return rowsJson(rowsOf(RESULTS.table[result.kind][1] as FieldsOf<Result>), result, hexIds);
 }
 
-interface Place {
+interface JsonField {
   readonly number: number;
   readonly name: string;
   readonly property: string;
@@ -67,10 +67,10 @@ interface Place {
 }
 
 /** Sorted once per message type and cached, because a range has many key-values. */
-const places = new Map<FieldRows, readonly Place[]>();
+const jsonFields = new Map<FieldRows, readonly JsonField[]>();
 
 /** Omits the fields that only quorate has. */
-function placesOf(rows: FieldRows): readonly Place[] {
+function jsonFieldsOf(rows: FieldRows): readonly JsonField[] {
   const found = Object.entries(rows).flatMap(([property, row]) => {
     if (!("length" in row)) return [];
     const [number, field, name = snake(property)] = row;
@@ -80,12 +80,12 @@ function placesOf(rows: FieldRows): readonly Place[] {
 }
 
 function rowsJson(rows: FieldRows, message: object, hexIds?: boolean): JsonObject {
-  const known = places.get(rows) ?? placesOf(rows);
-  places.set(rows, known);
+  const known = jsonFields.get(rows) ?? jsonFieldsOf(rows);
+  jsonFields.set(rows, known);
   const json: Record<string, Json | undefined> = {};
   for (const { name, property, field } of known) {
     const value = (message as Readonly<Record<string, unknown>>)[property];
-    if (value !== undefined) json[name] = some(fieldJson(field, value as never, hexIds));
+    if (value !== undefined) json[name] = omitEmpty(fieldJson(field, value as never, hexIds));
   }
   return json;
 }
@@ -93,7 +93,7 @@ function rowsJson(rows: FieldRows, message: object, hexIds?: boolean): JsonObjec
 export function fieldJson<T>({ form }: Field<T>, value: T, hexIds?: boolean): Json {
   if (form === "bytes") return base64(value as Uint8Array);
   if (form === "id" && hexIds === true) return formatId(value as bigint);
-  if (form === "header") return { revision: some(value as number) };
+  if (form === "header") return { revision: omitEmpty(value as number) };
   if (form === "noHeader") return {};
   if (typeof form === "string") return value as Json;
   if ("words" in form) return form.words[value as string]!;

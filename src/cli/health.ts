@@ -2,31 +2,31 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { StoreError } from "../base/errors.ts";
 import { endpointUrl } from "../client/addresses.ts";
-import { type Finding, findings } from "../health/checks.ts";
+import { checkHealth, type HealthIssue } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
 import { parseAddress } from "../transport/address.ts";
-import { Ended, EXIT, fail, typed } from "./exit.ts";
+import { EXIT, fail, SilentExit, withRunnableCommands } from "./exit.ts";
 import { type Globals, requireRunning, withClient } from "./globals.ts";
 
 /** Long enough for two samples of each member. `top` computes rates per second from their difference. */
-const PAST_MS = 20_000;
+const HISTORY_MS = 20_000;
 const CLEAR = "\u001b[H\u001b[J";
 
-export async function examine(globals: Globals): Promise<void> {
+export async function runDoctor(globals: Globals): Promise<void> {
   const members = await bestView(globals);
-  const asked = globals.endpoints.map((endpoint) => parseAddress(endpointUrl(endpoint)).host);
-  const found = troubles(members, asked);
-  const { formatFindings } = await import("./output.ts");
+  const queriedHosts = globals.endpoints.map((endpoint) => parseAddress(endpointUrl(endpoint)).host);
+  const found = healthIssues(members, queriedHosts);
+  const { formatHealthIssues: formatFindings } = await import("./output.ts");
   process.stdout.write(formatFindings(found, members, globals));
-  if (found.length > 0) throw new Ended(EXIT.error);
+  if (found.length > 0) throw new SilentExit(EXIT.error);
 }
 
 /** The health issues, with commands that the user can run as shown. */
-function troubles(members: readonly MemberStats[], asked?: readonly string[]): readonly Finding[] {
-  return findings(members, asked).map((found) => ({
+function healthIssues(members: readonly MemberStats[], queriedHosts?: readonly string[]): readonly HealthIssue[] {
+  return checkHealth(members, queriedHosts).map((found) => ({
     ...found,
-    action: typed(found.action),
-    command: found.on === undefined ? typed(found.command) : found.command,
+    action: withRunnableCommands(found.action),
+    command: found.on === undefined ? withRunnableCommands(found.command) : found.command,
   }));
 }
 
@@ -47,21 +47,21 @@ async function bestView(globals: Globals): Promise<readonly MemberStats[]> {
       ),
     ),
   );
-  const answers = views.flatMap((view) => (view.status === "fulfilled" ? [view.value] : []));
-  if (answers.length === 0) {
+  const responses = views.flatMap((view) => (view.status === "fulfilled" ? [view.value] : []));
+  if (responses.length === 0) {
     // An authentication or TLS failure says nothing about the cluster, so report that error instead of health issues.
-    const refusal = views.find((view) => view.status === "rejected" && !isSilence(view.reason));
-    if (refusal?.status === "rejected") throw refusal.reason;
+    const rejection = views.find((view) => view.status === "rejected" && !isUnreachable(view.reason));
+    if (rejection?.status === "rejected") throw rejection.reason;
   }
-  const answering = (view: readonly MemberStats[]): number => view.filter(({ now }) => now !== undefined).length;
-  return answers.sort((a, b) => answering(b) - answering(a))[0] ?? [];
+  const countUp = (view: readonly MemberStats[]): number => view.filter(({ now }) => now !== undefined).length;
+  return responses.sort((a, b) => countUp(b) - countUp(a))[0] ?? [];
 }
 
-function isSilence(error: unknown): boolean {
+function isUnreachable(error: unknown): boolean {
   return StoreError.is(error) && (error.status === "UNAVAILABLE" || error.status === "DEADLINE_EXCEEDED");
 }
 
-export async function follow(globals: Globals, count: number): Promise<void> {
+export async function runTop(globals: Globals, count: number): Promise<void> {
   if (globals.format !== "simple") fail("badFeature", `${globals.format} not supported as output format`);
   const { stdin, stdout } = process;
   const isScreen = stdout.isTTY && count > 1;
@@ -76,8 +76,8 @@ export async function follow(globals: Globals, count: number): Promise<void> {
       const { formatTop } = await import("./output.ts");
       const ended = AbortSignal.any([call.signal, quit.signal]);
       for (let times = 1; ; times++) {
-        const { members } = await client.stats({ ...call, pastMs: PAST_MS });
-        const text = formatTop(members, troubles(members), stdout.columns);
+        const { members } = await client.stats({ ...call, pastMs: HISTORY_MS });
+        const text = formatTop(members, healthIssues(members), stdout.columns);
         stdout.write(isScreen ? `${CLEAR}${text}` : text);
         if (times >= count) return;
         await delay(1_000, undefined, { signal: ended }).catch(() => {});

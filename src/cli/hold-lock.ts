@@ -10,32 +10,32 @@ import { Election, observeElection } from "../concurrency/election.ts";
 import { Mutex } from "../concurrency/mutex.ts";
 import { Session } from "../concurrency/session.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
-import { CommandError, Ended, EXIT, fail } from "./exit.ts";
-import { type CallLimits, type Globals, print, reach, withClient } from "./globals.ts";
+import { CommandError, EXIT, fail, SilentExit } from "./exit.ts";
+import { type CallLimits, type Globals, print, requireReachable, withClient } from "./globals.ts";
 import { runCommand } from "./subprocess.ts";
 
 const ELECTION_TTL = 60;
 /**
- * The command gets SIGTERM when only this fraction of the TTL is left, or `WARNING_MOST_MS` if that is less. The
+ * The command gets SIGTERM when only this fraction of the TTL is left, or `MAX_WARNING_MS` if that is less. The
  * fraction is small, because a failover delays lease renewals, and a delay alone must not terminate the command.
  */
-const WARNING_PART = 0.2;
-const WARNING_MOST_MS = 5_000;
+const WARNING_TTL_FRACTION = 0.2;
+const MAX_WARNING_MS = 5_000;
 
 export async function holdLock(globals: Globals, name: string, words: readonly string[], ttl: number): Promise<void> {
   if (name === "") fail("badArguments", "a lock needs a name");
   if (words[0] === "") fail("badArguments", "the command to run is empty");
-  await holding(globals, ttl, "session expired", async (client, session, { signal, timeoutMs }) => {
+  await withSession(globals, ttl, "session expired", async (client, session, { signal, timeoutMs }) => {
     const mutex = new Mutex(session, name);
-    await waiting(client, session, name, mutex.lock({ signal }), (holder) => `${holder} holds the lock`);
+    await awaitAcquired(client, session, name, mutex.lock({ signal }), (holder) => `${holder} holds the lock`);
     const lost = mutex.signal;
     try {
       if (words.length > 0) await runLocked(mutex, words, lost);
       else {
         // Do not print the value: etcdctl prints an empty line there, because its locks have no value.
         const request = { kind: "range", key: mutex.key, keysOnly: true } as const;
-        await show(globals, client, request, "lock lost on init", timeoutMs);
-        await untilOver(signal, lost);
+        await printHeldKey(globals, client, request, "lock lost on init", timeoutMs);
+        await untilAborted(signal, lost);
       }
     } catch (error) {
       // Throw this error, not a later one from the unlock. Closing the session releases the lock anyway.
@@ -49,21 +49,21 @@ export async function holdLock(globals: Globals, name: string, words: readonly s
 
 export async function campaign(globals: Globals, name: string, proposal: string): Promise<void> {
   if (name === "") fail("badArguments", "an election needs a name");
-  await holding(globals, ELECTION_TTL, "elect: session expired", async (client, session, { signal, timeoutMs }) => {
+  await withSession(globals, ELECTION_TTL, "elect: session expired", async (client, session, { signal, timeoutMs }) => {
     const election = new Election(session, name);
-    await waiting(client, session, name, election.campaign(proposal, { signal }), (leader) => `${leader} leads`);
+    await awaitAcquired(client, session, name, election.campaign(proposal, { signal }), (leader) => `${leader} leads`);
     const lost = election.signal;
-    await show(globals, client, { kind: "range", key: election.key }, "elect: session expired", timeoutMs);
-    await untilOver(signal, lost);
+    await printHeldKey(globals, client, { kind: "range", key: election.key }, "elect: session expired", timeoutMs);
+    await untilAborted(signal, lost);
     lost.throwIfAborted();
     await election.resign();
   });
 }
 
-export async function listenTo(globals: Globals, name: string): Promise<void> {
+export async function observeLeader(globals: Globals, name: string): Promise<void> {
   if (name === "") fail("badArguments", "an election needs a name");
   await withClient(globals, async (client, { signal, timeoutMs }) => {
-    await reach(client, { signal, timeoutMs });
+    await requireReachable(client, { signal, timeoutMs });
     try {
       for await (const { header, kv } of observeElection(client, name, { signal })) {
         const { revision } = header;
@@ -80,7 +80,7 @@ export async function listenTo(globals: Globals, name: string): Promise<void> {
  * Opens a session for `use`, and closes it afterwards. If the session is lost, the command fails with the message
  * `expired`.
  */
-async function holding(
+async function withSession(
   globals: Globals,
   ttl: number,
   expired: string,
@@ -98,35 +98,35 @@ async function holding(
 }
 
 /**
- * Waits for `turn`. At a terminal, prints the current lock holder or leader meanwhile. A job without a terminal waits
+ * Waits for `acquired`. At a terminal, prints the current lock holder or leader meanwhile. A job without a terminal waits
  * silently, because cron would mail the line.
  */
-async function waiting(
+async function awaitAcquired(
   client: Client,
   session: Session,
   name: string,
-  turn: Promise<unknown>,
-  whose: (value: string) => string,
+  acquired: Promise<unknown>,
+  describeHolder: (value: string) => string,
 ): Promise<void> {
   let isOver = false;
-  const tell = async (): Promise<void> => {
+  const reportHolder = async (): Promise<void> => {
     const { kvs } = await client.get(`${name}/`, { prefix: true, limit: 1, sort: { by: "create" } });
     const [first] = kvs;
     if (isOver || first === undefined || first.lease === session.lease) return;
     // The keys of etcdctl's locks have empty values.
-    process.stderr.write(`waiting: ${whose(first.text() || "another client")}\n`);
+    process.stderr.write(`waiting: ${describeHolder(first.text() || "another client")}\n`);
   };
-  // If the cluster is unreachable, `turn` reports the error.
-  if (process.stderr.isTTY) void tell().catch(() => {});
+  // If the cluster is unreachable, `acquired` reports the error.
+  if (process.stderr.isTTY) void reportHolder().catch(() => {});
   try {
-    await turn;
+    await acquired;
   } finally {
     isOver = true;
   }
 }
 
 /** Prints the held key as `get` would. If the key no longer exists, fails with the message `lost`. */
-async function show(
+async function printHeldKey(
   globals: Globals,
   client: Client,
   request: RangeRequest,
@@ -139,7 +139,7 @@ async function show(
 }
 
 /** Resolves when one of the signals aborts. */
-function untilOver(...signals: readonly AbortSignal[]): Promise<void> {
+function untilAborted(...signals: readonly AbortSignal[]): Promise<void> {
   return new Promise((resolve) => {
     for (const each of signals) onceAborted(each, resolve);
   });
@@ -154,12 +154,12 @@ async function runLocked(mutex: Mutex, words: readonly string[], lost: AbortSign
     ETCD_LOCK_REV: String(mutex.header?.revision),
   };
   const hold = {
-    left: () => session.deadline - clock.now(),
-    warningMs: Math.min(WARNING_MOST_MS, session.ttl * 1_000 * WARNING_PART),
+    remainingMs: () => session.deadline - clock.now(),
+    warningMs: Math.min(MAX_WARNING_MS, session.ttl * 1_000 * WARNING_TTL_FRACTION),
     lost,
   };
   const result = await runCommand(words, env, { hold });
   if (result === undefined) throw new StoreError("SESSION_LOST", { details: { leaseId: session.lease } });
   if (typeof result === "string") fail("error", result);
-  if (result !== EXIT.ok) throw new Ended(result);
+  if (result !== EXIT.ok) throw new SilentExit(result);
 }

@@ -16,7 +16,7 @@ import { addressesOf } from "../node/addresses.ts";
 import type { ClientTls, MemberTls } from "../node/tls.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
-import { quoted, typedAnywhere } from "../platform/node/own-command.ts";
+import { quoted, runnableAnywhere } from "../platform/node/own-command.ts";
 import { freeBlock } from "../platform/node/ports.ts";
 import { isWindows } from "../platform/node/windows.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -34,9 +34,9 @@ import {
   startCommand,
   writeRunConfig,
 } from "./config.ts";
-import { CommandError, Ended, EXIT, reasonOf, typed } from "./exit.ts";
-import { type MemberFailed, type MemberPlace, type MemberUp, obeySignals, type StopMember } from "./member.ts";
-import { firstTaken, urlFromHere } from "./ports.ts";
+import { CommandError, EXIT, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
+import { handleStopSignals, type MemberDetails, type MemberFailed, type MemberUp, type StopMember } from "./member.ts";
+import { firstInUse, localUrl } from "./ports.ts";
 import type { ClusterOverrides } from "./settings.ts";
 
 export interface LaunchOptions extends Omit<ClusterOverrides, "basePort"> {
@@ -52,36 +52,36 @@ export interface LaunchOptions extends Omit<ClusterOverrides, "basePort"> {
 export interface ClusterReady {
   readonly event: "ready";
   readonly leader: string;
-  readonly members: readonly Omit<MemberPlace, "id">[];
+  readonly members: readonly Omit<MemberDetails, "id">[];
 }
 
 /** A member that takes longer to stop is killed. */
-const STOP_LIMIT_MS = 20_000;
+const STOP_TIMEOUT_MS = 20_000;
 const LEADER_POLL_MS = 25;
 const STILL_WAITING_MS = 10_000;
 /** After this time, the cluster counts as ready if the running members have a leader. The others may never start. */
 const PARTLY_READY_MS = 30_000;
-const PLACE_POLL_MS = 1_000;
-const ASK_MS = 1_000;
+const MONITOR_POLL_MS = 1_000;
+const REQUEST_TIMEOUT_MS = 1_000;
 const RESTART_BACKOFF_MAX_MS = 5_000;
 /** V8's default. */
-const ENGINE_THREADS_MAX = 4;
+const MAX_V8_THREADS = 4;
 /** The timeout for probing an address of the previous run. Another process may listen there now. */
-const ANSWER_MS = 5_000;
+const PROBE_TIMEOUT_MS = 5_000;
 /** Each start generates new certificates. */
 const CERTIFICATE_DAYS = 365;
 /** The size of V8's young generation (one semi-space), in MiB. */
-const YOUNG_MIB = 8;
+const SEMI_SPACE_MIB = 8;
 /** V8 runs no major GC before the heap and its buffers together reach this size, in MiB. */
-const WHOLE_HEAP_MIB = 64;
+const INITIAL_OLD_SPACE_MIB = 64;
 /**
  * Tunes glibc's allocator. By default, most threads have their own arena, which retains the memory that the thread
  * freed. With two arenas for all threads, a member uses 30 to 40 MB less.
  */
-const ALLOCATOR = { MALLOC_ARENA_MAX: "2" };
+const ALLOCATOR_ENV = { MALLOC_ARENA_MAX: "2" };
 
 /** Permanent errors, which a restart does not fix. */
-const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
+const PERMANENT_ERRORS: ReadonlySet<string> = new Set<ErrorCode>([
   "WAL_CORRUPT",
   "STATE_CORRUPT",
   "MEMBER_DATA_LOST",
@@ -92,20 +92,20 @@ const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
 ]);
 
 /** How long an election may take after a member has died. */
-const MAJORITY_MS = 10_000;
-const say = (line: string): void => void process.stderr.write(`${line}\n`);
+const QUORUM_TIMEOUT_MS = 10_000;
+const log = (line: string): void => void process.stderr.write(`${line}\n`);
 
 /** Returns after a signal has stopped the cluster. Throws if the cluster cannot start, or exits by itself. */
 export async function runCluster(options: LaunchOptions): Promise<void> {
   const file = options.config === undefined ? undefined : readClusterConfig(options.config);
-  const cluster = await layOut(options, file);
-  refuseOpenListeners(cluster);
+  const cluster = await resolveLayout(options, file);
+  requireProtectedListeners(cluster);
   const isNew = !existsSync(cluster.dir);
   // Without this lock, two concurrent launchers would each start some of the members.
   const lock = await new NodeDisk(cluster.dir).lock();
   try {
-    await refuseRunning(cluster.dir, cluster.tls);
-    const taken = await firstTaken(cluster.members.flatMap((member) => [member.clientUrl, member.peerUrl]));
+    await requireNotRunning(cluster.dir, cluster.tls);
+    const taken = await firstInUse(cluster.members.flatMap((member) => [member.clientUrl, member.peerUrl]));
     if (taken !== undefined) {
       const { host, port } = parseAddress(taken);
       throw new StoreError("ADDRESS_IN_USE", {
@@ -114,15 +114,15 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
     }
     if (options.makeCertificates) {
       const { makeCertificates } = await import("./certificates.ts");
-      await makeCertificates(join(cluster.dir, "certs"), [[ON_THIS_MACHINE]], CERTIFICATE_DAYS);
+      await makeCertificates(join(cluster.dir, "certs"), [[LOCAL_HOST]], CERTIFICATE_DAYS);
     }
-    if (existsSync(join(cluster.dir, RUN_CONFIG)) && !cluster.members.some(({ dir }) => holdsMember(dir))) {
-      say(`no member has data in ${cluster.dir}: starting a new, empty cluster`);
+    if (existsSync(join(cluster.dir, RUN_CONFIG)) && !cluster.members.some(({ dir }) => hasMemberData(dir))) {
+      log(`no member has data in ${cluster.dir}: starting a new, empty cluster`);
     }
     await new Launcher(cluster, writeRunConfig(cluster), options).run();
   } finally {
     // A failed start leaves no new directory behind.
-    const isUnused = isNew && !holdsMember(cluster.dir);
+    const isUnused = isNew && !hasMemberData(cluster.dir);
     if (isUnused && !isWindows) rmSync(cluster.dir, { recursive: true, force: true });
     await lock.close();
     // Windows cannot delete a lock file that is held. So this fails if another launcher has locked the directory
@@ -141,9 +141,9 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
  * `--base-port 0`, reuses the previous run's ports if it had as many members and the ports are free, or else picks
  * other free ports.
  */
-async function layOut(options: LaunchOptions, file: ClusterConfig | undefined): Promise<ResolvedCluster> {
+async function resolveLayout(options: LaunchOptions, file: ClusterConfig | undefined): Promise<ResolvedCluster> {
   const { dir } = resolveCluster({ ...options, basePort: DEFAULT_BASE_PORT }, file);
-  const earlier = earlierRun(dir);
+  const earlier = previousRun(dir);
   const tls = options.makeCertificates ? certificatesIn(dir) : options.tls;
   const token = options.token ?? file?.token ?? earlier?.token;
   const listed = file ?? (options.nodes === undefined ? earlier : undefined);
@@ -154,7 +154,7 @@ async function layOut(options: LaunchOptions, file: ClusterConfig | undefined): 
     if (earlier !== undefined && earlier.members.length === names.length) {
       const { port } = parseAddress(earlier.members[0]!.clientUrl);
       const urls = names.flatMap((_, i) => Object.values(memberUrls(port, i + 1)));
-      if ((await firstTaken(urls)) === undefined) basePort = port;
+      if ((await firstInUse(urls)) === undefined) basePort = port;
     }
     basePort ??= await freeBlock(2 * names.length);
   }
@@ -165,7 +165,7 @@ async function layOut(options: LaunchOptions, file: ClusterConfig | undefined): 
           namesOnly(names, earlier?.tls),
         )
       : resolveCluster({ ...options, token, tls, basePort }, file);
-  refuseOtherCluster(cluster, earlier, options.nodes);
+  requireSameCluster(cluster, earlier, options.nodes);
   return cluster;
 }
 
@@ -174,7 +174,7 @@ function namesOnly(names: readonly string[], tls: MemberTls | undefined): Cluste
   return { tls, members: names.map((name) => ({ name, clientUrl: "", peerUrl: "" })) };
 }
 
-function earlierRun(dir: string): ClusterConfig | undefined {
+function previousRun(dir: string): ClusterConfig | undefined {
   const file = join(dir, RUN_CONFIG);
   return existsSync(file) ? readClusterConfig(file) : undefined;
 }
@@ -182,12 +182,12 @@ function earlierRun(dir: string): ClusterConfig | undefined {
 /**
  * Fails if a member of the previous run is still running, because this command would overwrite its configuration file.
  */
-async function refuseRunning(dir: string, tls: MemberTls | undefined): Promise<void> {
-  const earlier = earlierRun(dir);
+async function requireNotRunning(dir: string, tls: MemberTls | undefined): Promise<void> {
+  const earlier = previousRun(dir);
   if (earlier === undefined) return;
   for (const { clientUrl } of earlier.members) {
     // Another process may listen on this port now. If the new cluster needs the port, a later check reports that.
-    if ((await firstTaken([clientUrl])) === undefined || !(await isMember(urlFromHere(clientUrl), tls))) continue;
+    if ((await firstInUse([clientUrl])) === undefined || !(await isMember(localUrl(clientUrl), tls))) continue;
     throw new StoreError("DATA_DIR_IN_USE", {
       message: `quorate: the data directory is in use: a member answers at ${clientUrl}, an address of the cluster in ${dir} (or another cluster has taken its ports); stop that cluster first, or give another --dir`,
     });
@@ -197,7 +197,7 @@ async function refuseRunning(dir: string, tls: MemberTls | undefined): Promise<v
 /** Whether a member listens at this address. Also true if the request times out, because the member may be busy. */
 async function isMember(url: string, tls: MemberTls | undefined): Promise<boolean> {
   const { connect } = await import("../node/connect.ts");
-  const times = { dialTimeoutMs: 2 * ANSWER_MS, timeoutMs: ANSWER_MS };
+  const times = { dialTimeoutMs: 2 * PROBE_TIMEOUT_MS, timeoutMs: PROBE_TIMEOUT_MS };
   await using client = await connect({
     endpoints: url,
     tls: parseAddress(url).secure ? asClient(tls) : undefined,
@@ -213,7 +213,7 @@ async function isMember(url: string, tls: MemberTls | undefined): Promise<boolea
 /**
  * Rejects unprotected non-loopback listeners. Members check this too, but only after their directories were created.
  */
-function refuseOpenListeners({ members, secretFile, insecure, tls }: ResolvedCluster): void {
+function requireProtectedListeners({ members, secretFile, insecure, tls }: ResolvedCluster): void {
   const secret = secretFile === undefined ? undefined : readSecret(secretFile);
   for (const { name, clientUrl, peerUrl } of members) {
     addressesOf({ listenClientUrl: clientUrl, listenPeerUrl: peerUrl, secret, insecure, tls }, name);
@@ -221,8 +221,8 @@ function refuseOpenListeners({ members, secretFile, insecure, tls }: ResolvedClu
 }
 
 /** Fails if the directory belongs to a different cluster. */
-function refuseOtherCluster(cluster: ResolvedCluster, earlier: ClusterConfig | undefined, nodes?: number): void {
-  if (earlier === undefined || !earlier.members.some(({ dir }) => dir !== undefined && holdsMember(dir))) return;
+function requireSameCluster(cluster: ResolvedCluster, earlier: ClusterConfig | undefined, nodes?: number): void {
+  if (earlier === undefined || !earlier.members.some(({ dir }) => dir !== undefined && hasMemberData(dir))) return;
   const names = earlier.members.map(({ name }) => name);
   const shared = cluster.members.filter(({ name }) => names.includes(name)).length;
   const isAsMany = nodes === undefined || nodes === names.length;
@@ -237,12 +237,12 @@ function refuseOtherCluster(cluster: ResolvedCluster, earlier: ClusterConfig | u
 }
 
 /** Whether the directory has a member's data, even corrupt data. A lock file alone does not count. */
-function holdsMember(dir: string): boolean {
+function hasMemberData(dir: string): boolean {
   return existsSync(dir) && readdirSync(dir).some((name) => name !== LOCK);
 }
 
 /** A member's process, across restarts. */
-interface Slot {
+interface MemberProcess {
   readonly name: string;
   readonly dir: string;
   readonly clientUrl: string;
@@ -253,51 +253,51 @@ interface Slot {
   /** The number of restarts since the member was last up. */
   failures: number;
   /** The member has exited, and the launcher does not restart it. */
-  isOut: boolean;
+  isRetired: boolean;
 }
 
 class Launcher {
   readonly #cluster: ResolvedCluster;
   readonly #configFile: string;
-  readonly #o: LaunchOptions;
-  readonly #slots: Slot[];
+  readonly #options: LaunchOptions;
+  readonly #slots: MemberProcess[];
   /** Aborted when the cluster begins to shut down. */
   readonly #stopping = new AbortController();
   /** The cluster is bootstrapping: no member has data yet, so all of them must start. */
-  readonly #begins: boolean;
+  readonly #isBootstrapping: boolean;
   #announced = false;
-  /** A member has died since the ready line, and `#reportMajority` has not yet seen that writes work. */
-  #hasLost = false;
+  /** A member has died since the ready line, and `#reportQuorum` has not yet seen that writes work. */
+  #needsQuorumCheck = false;
   /** Aborted when a member dies. */
   #loss = new AbortController();
   /** The launcher has reported that writes are unavailable. */
-  #isStuck = false;
+  #isQuorumLost = false;
   #error: Error | undefined;
-  #allEnded: () => void = () => {};
+  #onAllExited: () => void = () => {};
   #restartsPending = 0;
 
   constructor(cluster: ResolvedCluster, configFile: string, options: LaunchOptions) {
     this.#cluster = cluster;
     this.#configFile = configFile;
-    this.#o = options;
+    this.#options = options;
     this.#slots = cluster.members.map(({ name, dir, clientUrl, peerUrl, advertisePeerUrl }) => ({
       name,
       dir,
       peerUrl: advertisePeerUrl ?? peerUrl,
       // A client cannot connect to 0.0.0.0.
-      clientUrl: urlFromHere(clientUrl),
-      ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isOut: false },
+      clientUrl: localUrl(clientUrl),
+      ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isRetired: false },
     }));
-    this.#begins = !this.#slots.some(({ dir }) => holdsMember(dir));
+    this.#isBootstrapping = !this.#slots.some(({ dir }) => hasMemberData(dir));
   }
 
   async run(): Promise<void> {
     const ended = new Promise<void>((resolve) => {
-      this.#allEnded = resolve;
+      this.#onAllExited = resolve;
     });
-    obeySignals(
+    handleStopSignals(
       () => {
-        say("stopping: handing leadership over and closing (a second Ctrl-C kills the members)");
+        log("stopping: handing leadership over and closing (a second Ctrl-C kills the members)");
         this.#stop();
       },
       (exitCode) => {
@@ -306,15 +306,15 @@ class Launcher {
       },
     );
 
-    say(`starting ${this.#slots.map((slot) => slot.name).join(", ")} in ${this.#cluster.dir}`);
+    log(`starting ${this.#slots.map((slot) => slot.name).join(", ")} in ${this.#cluster.dir}`);
     for (const slot of this.#slots) this.#start(slot);
     this.#watchCluster().catch((error: Error) => this.#giveUp(error));
     await ended;
     if (this.#error !== undefined) throw this.#error;
-    say("stopped");
+    log("stopped");
   }
 
-  #start(slot: Slot): void {
+  #start(slot: MemberProcess): void {
     // An argument would override what the user has set in NODE_OPTIONS.
     const given = (process.env.NODE_OPTIONS ?? "").replaceAll("_", "-");
     const engine = engineOptions(this.#slots.length).filter((option) => !given.includes(option.split("=")[0]!));
@@ -332,51 +332,51 @@ class Launcher {
       if (received.event === "up") {
         slot.up = received;
         slot.failures = 0;
-        say(`${slot.name} is up (pid ${received.pid}): clients ${received.clientUrl}, peers ${received.peerUrl}`);
+        log(`${slot.name} is up (pid ${received.pid}): clients ${received.clientUrl}, peers ${received.peerUrl}`);
       } else if (received.event === "failed") {
         slot.failed = received;
       }
     });
     child.once("error", (error) => this.#giveUp(error));
     // Not "exit", which never fires if the process could not start, and may fire before the last message.
-    child.once("close", (code, signal) => this.#ended(slot, code, signal));
+    child.once("close", (code, signal) => this.#onExit(slot, code, signal));
   }
 
-  #ended(slot: Slot, code: number | null, signal: NodeJS.Signals | null): void {
+  #onExit(slot: MemberProcess, code: number | null, signal: NodeJS.Signals | null): void {
     const pid = slot.child?.pid;
     const { failed } = slot;
     slot.child = undefined;
     slot.up = undefined;
     if (!this.#stopping.signal.aborted) {
       const why = failed?.message ?? (signal === null ? `exit code ${code}` : `killed by ${signal}`);
-      const isLasting = failed?.code !== undefined && LASTING.has(failed.code);
-      this.#hasLost = this.#announced;
+      const isPermanent = failed?.code !== undefined && PERMANENT_ERRORS.has(failed.code);
+      this.#needsQuorumCheck = this.#announced;
       this.#loss.abort();
       this.#loss = new AbortController();
-      if (this.#o.restart && !isLasting && (this.#announced || failed === undefined)) {
-        this.#startAgain(slot, `${slot.name} (pid ${pid}) ended: ${why}`);
+      if (this.#options.restart && !isPermanent && (this.#announced || failed === undefined)) {
+        this.#restart(slot, `${slot.name} (pid ${pid}) ended: ${why}`);
         return;
       }
-      if (this.#begins && !this.#announced) {
+      if (this.#isBootstrapping && !this.#announced) {
         this.#giveUp(new CommandError("error", `${slot.name}: ${why}`), failed?.exitCode);
       } else {
-        slot.isOut = true;
-        say(`${slot.name} (pid ${pid}) ended: ${why}`);
-        if (!isLasting) {
-          say(`start it again with: ${startCommand(slot.name, this.#configFile)}`);
+        slot.isRetired = true;
+        log(`${slot.name} (pid ${pid}) ended: ${why}`);
+        if (!isPermanent) {
+          log(`start it again with: ${startCommand(slot.name, this.#configFile)}`);
         }
-        if (this.#slots.every(({ isOut }) => isOut)) {
+        if (this.#slots.every(({ isRetired }) => isRetired)) {
           this.#giveUp(new CommandError("error", "every member that this command started has ended"), failed?.exitCode);
         }
       }
     }
-    this.#settleIfEnded();
+    this.#settleIfExited();
   }
 
-  #startAgain(slot: Slot, report: string): void {
+  #restart(slot: MemberProcess, report: string): void {
     const wait = slot.failures === 0 ? 0 : Math.min(RESTART_BACKOFF_MAX_MS, 100 * 2 ** slot.failures);
     slot.failures += 1;
-    say(`${report}; starting it again${wait === 0 ? "" : ` in ${wait} ms`}`);
+    log(`${report}; starting it again${wait === 0 ? "" : ` in ${wait} ms`}`);
     this.#restartsPending += 1;
     delay(wait, undefined, { signal: this.#stopping.signal })
       .then(
@@ -385,21 +385,21 @@ class Launcher {
       )
       .finally(() => {
         this.#restartsPending -= 1;
-        this.#settleIfEnded();
+        this.#settleIfExited();
       });
   }
 
-  #settleIfEnded(): void {
+  #settleIfExited(): void {
     const over = this.#stopping.signal.aborted && this.#restartsPending === 0;
-    if (over && this.#slots.every(({ child }) => child === undefined)) this.#allEnded();
+    if (over && this.#slots.every(({ child }) => child === undefined)) this.#onAllExited();
   }
 
   #giveUp(error: Error, exitCode?: number): void {
     if (this.#error !== undefined || this.#stopping.signal.aborted) return;
     this.#error = error;
     if (exitCode !== undefined) {
-      say(`Error: ${error.message}`);
-      this.#error = new Ended(exitCode);
+      log(`Error: ${error.message}`);
+      this.#error = new SilentExit(exitCode);
     }
     this.#stop();
   }
@@ -408,10 +408,10 @@ class Launcher {
   #stop(): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
-    void this.#stopInTurn().finally(() => this.#settleIfEnded());
+    void this.#stopOneByOne().finally(() => this.#settleIfExited());
   }
 
-  async #stopInTurn(): Promise<void> {
+  async #stopOneByOne(): Promise<void> {
     for (const [i, slot] of this.#slots.entries()) {
       const { child } = slot;
       if (child === undefined) continue;
@@ -421,9 +421,9 @@ class Launcher {
       if (child.connected) child.send(order, () => {});
       else child.kill("SIGTERM");
       const limit = setTimeout(() => {
-        say(`${slot.name} (pid ${child.pid}) did not stop within ${STOP_LIMIT_MS / 1000} s: killed`);
+        log(`${slot.name} (pid ${child.pid}) did not stop within ${STOP_TIMEOUT_MS / 1000} s: killed`);
         child.kill("SIGKILL");
-      }, STOP_LIMIT_MS);
+      }, STOP_TIMEOUT_MS);
       await gone;
       clearTimeout(limit);
     }
@@ -445,11 +445,11 @@ class Launcher {
     while (!signal.aborted) {
       try {
         if (this.#announced) {
-          await this.#refill(client);
-          if (this.#hasLost) await this.#reportMajority(client);
+          await this.#startReaddedMembers(client);
+          if (this.#needsQuorumCheck) await this.#reportQuorum(client);
         } else {
           const up = this.#slots.filter((slot) => slot.up !== undefined);
-          const expected = this.#slots.filter(({ isOut }) => !isOut);
+          const expected = this.#slots.filter(({ isRetired }) => !isRetired);
           if (up.length > 0 && (up.length === expected.length || performance.now() > partlyAt)) {
             const leader = await agreedLeader(client, up, signal);
             if (leader !== undefined) this.#announce(leader, up);
@@ -457,9 +457,11 @@ class Launcher {
           // A member that lost its data waits until it is added to the cluster again. So count a member without data as
           // lost after a while. This does not apply to a new cluster, where no member has data.
           const isLate = performance.now() > partlyAt;
-          const lost = this.#slots.filter((slot) => slot.isOut || (isLate && !this.#begins && !holdsMember(slot.dir)));
+          const lost = this.#slots.filter(
+            (slot) => slot.isRetired || (isLate && !this.#isBootstrapping && !hasMemberData(slot.dir)),
+          );
           if (!this.#announced && lost.length > 0 && up.length > 0 && up.length + lost.length === this.#slots.length) {
-            await this.#requireMajority(client, up, lost);
+            await this.#requireQuorum(client, up, lost);
           }
         }
       } catch {
@@ -467,15 +469,15 @@ class Launcher {
       }
       if (!this.#announced && performance.now() > reportAt) {
         reportAt += STILL_WAITING_MS;
-        const missing = this.#slots.filter((slot) => slot.up === undefined && !slot.isOut).map(({ name }) => name);
-        say(missing.length > 0 ? `still waiting for ${missing.join(", ")} to start` : "still waiting for a leader");
+        const missing = this.#slots.filter((slot) => slot.up === undefined && !slot.isRetired).map(({ name }) => name);
+        log(missing.length > 0 ? `still waiting for ${missing.join(", ")} to start` : "still waiting for a leader");
       }
-      const waitMs = this.#announced ? PLACE_POLL_MS : LEADER_POLL_MS;
+      const waitMs = this.#announced ? MONITOR_POLL_MS : LEADER_POLL_MS;
       await delay(waitMs, undefined, { signal }).catch(() => {});
     }
   }
 
-  #announce(leader: string, running: readonly Slot[]): void {
+  #announce(leader: string, running: readonly MemberProcess[]): void {
     const members = running.map(({ name, dir, up }) => {
       const { pid, clientUrl, peerUrl } = up!;
       return { name, pid, clientUrl, peerUrl, dir };
@@ -485,82 +487,84 @@ class Launcher {
     const clients = members.map((member) => member.clientUrl.replace(/^ws:\/\//, ""));
     const file = (name: string): string => quoted(join(this.#cluster.dir, "certs", "client", name));
     const tls = ` --cacert ${file("ca.crt")} --cert ${file("client.crt")} --key ${file("client.key")}`;
-    if (this.#o.makeCertificates) say(`clients need${tls}`);
+    if (this.#options.makeCertificates) log(`clients need${tls}`);
     process.stdout.write(
-      this.#o.json
+      this.#options.json
         ? `${JSON.stringify(ready)}\n`
         : `quorate is ready: ${members.length} member${members.length === 1 ? "" : "s"}, leader ${leader}, endpoints ${clients.join(",")} (Ctrl-C stops)\n`,
     );
-    if (this.#o.json) return;
+    if (this.#options.json) return;
     const isUsual = clients.every((url) => DEFAULT_ENDPOINTS.split(",").includes(url));
-    const flags = (isUsual ? "" : ` --endpoints ${clients.join(",")}`) + (this.#o.makeCertificates ? tls : "");
-    say(`now type in a second terminal: ${typedAnywhere(`quorate put greeting hello${flags}`)}`);
+    const flags = (isUsual ? "" : ` --endpoints ${clients.join(",")}`) + (this.#options.makeCertificates ? tls : "");
+    log(`now type in a second terminal: ${runnableAnywhere(`quorate put greeting hello${flags}`)}`);
   }
 
   /**
    * After a member has died, reports whether writes still work. It probes with a linearizable member list, which needs
    * a quorum.
    */
-  async #reportMajority(client: Client): Promise<void> {
+  async #reportQuorum(client: Client): Promise<void> {
     // If another member dies meanwhile, the next iteration starts over.
     const signal = AbortSignal.any([this.#stopping.signal, this.#loss.signal]);
-    const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
+    const { members } = await client.members.list({ linearizable: false, timeoutMs: REQUEST_TIMEOUT_MS });
     const count = async () => {
-      const lost: Slot[] = [];
+      const lost: MemberProcess[] = [];
       for (const slot of this.#slots.filter(({ up }) => up === undefined)) {
         // The user may have started it again by hand.
-        await client.status(slot.clientUrl, { timeoutMs: ASK_MS }).catch(() => lost.push(slot));
+        await client.status(slot.clientUrl, { timeoutMs: REQUEST_TIMEOUT_MS }).catch(() => lost.push(slot));
       }
       const { left, voters } = votersWithout(members, lost);
       return { hasMajority: left > voters / 2, text: `${left} of ${voters} members ${left === 1 ? "runs" : "run"}` };
     };
     const now = await count();
     if (signal.aborted) return;
-    const wasStuck = this.#isStuck;
+    const wasStuck = this.#isQuorumLost;
     // Report a lost quorum now. The request below allows for an election, so it takes seconds to fail.
     if (!now.hasMajority && !wasStuck) {
-      this.#isStuck = true;
-      say(`nobody can write now: ${now.text}`);
+      this.#isQuorumLost = true;
+      log(`nobody can write now: ${now.text}`);
     }
-    const error = await client.members.list({ signal, timeoutMs: MAJORITY_MS }).then(
+    const error = await client.members.list({ signal, timeoutMs: QUORUM_TIMEOUT_MS }).then(
       () => undefined,
       (reason: unknown) => reason,
     );
-    const { hasMajority, text } = await count();
+    const { hasMajority: hasQuorum, text } = await count();
     if (signal.aborted) return;
     if (error !== undefined) {
-      this.#isStuck = true;
-      if (!wasStuck) say(reasonOf(error));
+      this.#isQuorumLost = true;
+      if (!wasStuck) log(reasonOf(error));
       return;
     }
-    this.#hasLost = false;
-    say(`writes ${this.#isStuck ? "work again" : "still work"}${hasMajority ? `: ${text}` : ""}`);
-    this.#isStuck = false;
+    this.#needsQuorumCheck = false;
+    log(`writes ${this.#isQuorumLost ? "work again" : "still work"}${hasQuorum ? `: ${text}` : ""}`);
+    this.#isQuorumLost = false;
   }
 
   /** Starts members that lost their data, once they have been added to the cluster again. */
-  async #refill(client: Client): Promise<void> {
-    const out = this.#slots.filter((slot) => slot.isOut && slot.child === undefined && !holdsMember(slot.dir));
+  async #startReaddedMembers(client: Client): Promise<void> {
+    const out = this.#slots.filter((slot) => slot.isRetired && slot.child === undefined && !hasMemberData(slot.dir));
     if (out.length === 0) return;
-    const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
+    const { members } = await client.members.list({ linearizable: false, timeoutMs: REQUEST_TIMEOUT_MS });
     for (const slot of out) {
       const isWanted = members.some(
         ({ name, peerUrls }) => name === "" && peerUrls.some((url) => isSameAddress(url, slot.peerUrl)),
       );
       if (!isWanted || this.#stopping.signal.aborted) continue;
-      say(`${slot.name} was added to the cluster: starting it`);
-      slot.isOut = false;
+      log(`${slot.name} was added to the cluster: starting it`);
+      slot.isRetired = false;
       this.#start(slot);
     }
   }
 
   /** If the lost members leave no quorum, stops the cluster and prints the steps for disaster recovery. */
-  async #requireMajority(client: Client, up: readonly Slot[], lost: readonly Slot[]): Promise<void> {
-    const { members } = await client.members.list({ linearizable: false, timeoutMs: ASK_MS });
+  async #requireQuorum(client: Client, up: readonly MemberProcess[], lost: readonly MemberProcess[]): Promise<void> {
+    const { members } = await client.members.list({ linearizable: false, timeoutMs: REQUEST_TIMEOUT_MS });
     const { left, voters } = votersWithout(members, lost);
     if (left > voters / 2) return;
     const applied = await Promise.all(
-      up.map(async ({ clientUrl }) => (await client.status(clientUrl, { timeoutMs: ASK_MS })).raftAppliedIndex),
+      up.map(
+        async ({ clientUrl }) => (await client.status(clientUrl, { timeoutMs: REQUEST_TIMEOUT_MS })).raftAppliedIndex,
+      ),
     );
     const best = up[applied.indexOf(Math.max(...applied))]!;
     const { dir } = this.#cluster;
@@ -572,15 +576,15 @@ class Launcher {
       `quorate snapshot restore ${quoted(file)} --config ${quoted(this.#configFile)} --data-dir ${quoted(rescued)} --initial-cluster-token restored-${Date.now().toString(36)}`,
       `quorate cluster --config ${quoted(join(rescued, RUN_CONFIG))}`,
     ];
-    this.#giveUp(new CommandError("error", typed(lines.join("\n  "))), EXIT.error);
+    this.#giveUp(new CommandError("error", withRunnableCommands(lines.join("\n  "))), EXIT.error);
   }
 }
 
 /** All members listen on this host, so one certificate serves them all. */
-const ON_THIS_MACHINE = "localhost";
+const LOCAL_HOST = "localhost";
 
 function certificatesIn(dir: string): MemberTls {
-  const folder = join(dir, "certs", ON_THIS_MACHINE);
+  const folder = join(dir, "certs", LOCAL_HOST);
   return {
     certFile: join(folder, "member.crt"),
     keyFile: join(folder, "member.key"),
@@ -596,7 +600,7 @@ function asClient({ trustedCaFile, certFile, keyFile }: MemberTls = {}): ClientT
 /** The number of voters, and how many of them are not in `lost`. */
 function votersWithout(
   members: readonly Member[],
-  lost: readonly Slot[],
+  lost: readonly MemberProcess[],
 ): { readonly left: number; readonly voters: number } {
   const voters = members.filter(({ isLearner }) => !isLearner);
   const left = voters.filter(({ name }) => !lost.some((slot) => slot.name === name));
@@ -606,14 +610,14 @@ function votersWithout(
 /** Undefined if the members do not agree on a leader. */
 async function agreedLeader(
   client: Client,
-  members: readonly Slot[],
+  members: readonly MemberProcess[],
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const answers = await Promise.all(
-    members.map(({ clientUrl }) => client.status(clientUrl, { signal, timeoutMs: ASK_MS })),
+  const responses = await Promise.all(
+    members.map(({ clientUrl }) => client.status(clientUrl, { signal, timeoutMs: REQUEST_TIMEOUT_MS })),
   );
-  const leader = answers[0]?.leader;
-  if (leader === undefined || answers.some((answer) => answer.leader !== leader)) return undefined;
+  const leader = responses[0]?.leader;
+  if (leader === undefined || responses.some((response) => response.leader !== leader)) return undefined;
   return members.find(({ up }) => BigInt(`0x${up?.id}`) === leader)?.name;
 }
 
@@ -635,8 +639,12 @@ function mainFile(): string {
  */
 export function engineOptions(members: number): string[] {
   const threads = Math.floor(availableParallelism() / members);
-  const pool = Math.min(ENGINE_THREADS_MAX, Math.max(1, threads));
-  return [`--v8-pool-size=${pool}`, `--max-semi-space-size=${YOUNG_MIB}`, `--initial-old-space-size=${WHOLE_HEAP_MIB}`];
+  const pool = Math.min(MAX_V8_THREADS, Math.max(1, threads));
+  return [
+    `--v8-pool-size=${pool}`,
+    `--max-semi-space-size=${SEMI_SPACE_MIB}`,
+    `--initial-old-space-size=${INITIAL_OLD_SPACE_MIB}`,
+  ];
 }
 
 /**
@@ -644,7 +652,7 @@ export function engineOptions(members: number): string[] {
  * read them again.
  */
 export function memberEnvironment(own: NodeJS.ProcessEnv = process.env): NodeJS.ProcessEnv {
-  const env: NodeJS.ProcessEnv = { ...ALLOCATOR, ...own };
+  const env: NodeJS.ProcessEnv = { ...ALLOCATOR_ENV, ...own };
   for (const name of Object.keys(env)) if (name.startsWith("QUORATE_")) delete env[name];
   return env;
 }

@@ -8,7 +8,7 @@ const COLOURS = { debug: "gray", info: "green", warn: "yellow", error: "red", fa
 type LevelName = keyof typeof COLOURS;
 
 /** Formats a pino line as `12:34:56.789 WARN n1 the message key=value`. */
-export function readable(line: string, colour: boolean): string {
+export function prettyLine(line: string, colour: boolean): string {
   const { level, time, name, msg, err, finding, ...rest } = JSON.parse(line) as Record<string, unknown>;
   const label = String(level) as LevelName;
   const shown = label.toUpperCase().padEnd(5);
@@ -28,8 +28,8 @@ function adviceOf({ action, command, on }: Readonly<Record<string, unknown>>): s
   return action === undefined ? "" : `. ${action} ${on === undefined ? "Run" : `On ${on}, run`}: ${command}`;
 }
 
-/** With `forPeople`, the lines are human-readable even if stderr is not a terminal. */
-export function createLogger(level: LogLevel, name: string, forPeople: boolean = false): Logger {
+/** With `pretty`, the lines are human-readable even if stderr is not a terminal. */
+export function createLogger(level: LogLevel, name: string, pretty: boolean = false): Logger {
   const terminal = process.stderr.isTTY === true;
   const colour = terminal && process.env.NO_COLOR === undefined;
   return pino(
@@ -41,6 +41,6 @@ export function createLogger(level: LogLevel, name: string, forPeople: boolean =
       formatters: { level: (label) => ({ level: label }) },
       serializers: { error: pino.stdSerializers.err },
     },
-    { write: (line: string) => void process.stderr.write(terminal || forPeople ? readable(line, colour) : line) },
+    { write: (line: string) => void process.stderr.write(terminal || pretty ? prettyLine(line, colour) : line) },
   );
 }

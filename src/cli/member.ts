@@ -9,10 +9,10 @@ import { StoreError } from "../base/errors.ts";
 import type { Node, NodeOptions } from "../node/node.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import { isWindows } from "../platform/node/windows.ts";
-import { Ended, exitCodeOf, memberReasonOf, typed } from "./exit.ts";
+import { exitCodeOf, memberReasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
 import type { LogLevel } from "./settings.ts";
 
-export interface MemberPlace {
+export interface MemberDetails {
   readonly name: string;
   /** Hexadecimal. */
   readonly id: string;
@@ -23,12 +23,12 @@ export interface MemberPlace {
 }
 
 /** Sent to the launcher as soon as the member listens. There may be no quorum yet. */
-export interface MemberUp extends MemberPlace {
+export interface MemberUp extends MemberDetails {
   readonly event: "up";
 }
 
 /** The lines of `server --json`: "waiting" while there is no quorum, then "ready". */
-export type MemberEvent = StartProgress & MemberPlace;
+export type MemberEvent = StartProgress & MemberDetails;
 
 /** A waiting member needs a quorum of the members in `majorityOf`. */
 type StartProgress =
@@ -77,15 +77,15 @@ export async function runMember(run: MemberRun): Promise<void> {
   const stopped = new Promise<Stop>((resolve) => {
     stop = resolve;
   });
-  listen(launched, (how) => stop(how));
+  listenForStop(launched, (how) => stop(how));
 
   try {
     await openAndServe(run, stopped);
   } catch (cause) {
-    const message = withSteps(cause, run);
+    const message = messageWithRecoverySteps(cause, run);
     if (!launched || !process.connected) {
       process.stderr.write(`Error: ${message}\n`);
-      throw new Ended(exitCodeOf(cause));
+      throw new SilentExit(exitCodeOf(cause));
     }
     // The launcher prints the error with the member's name.
     const failed: MemberFailed = {
@@ -96,7 +96,7 @@ export async function runMember(run: MemberRun): Promise<void> {
       exitCode: exitCodeOf(cause),
     };
     await new Promise<void>((resolve) => process.send?.(failed, () => resolve()));
-    throw new Ended(failed.exitCode);
+    throw new SilentExit(failed.exitCode);
   }
 }
 
@@ -104,19 +104,19 @@ export async function runMember(run: MemberRun): Promise<void> {
  * The error message, with the recovery commands if the member must be added to the cluster again. It also names the
  * data directory, because the user may have started the member with the wrong one.
  */
-function withSteps(error: unknown, { node: { dir = "" }, launched }: MemberRun): string {
+function messageWithRecoverySteps(error: unknown, { node: { dir = "" }, launched }: MemberRun): string {
   if (!StoreError.is(error)) return memberReasonOf(error);
   const place = ` (its data directory is ${dir})`;
   const { why, command } = error.details;
   if (command === undefined) return memberReasonOf(error) + (error.status === "DATA_LOSS" ? place : "");
-  const isDamaged = error.code === "WAL_CORRUPT" || error.code === "STATE_CORRUPT";
+  const isCorrupt = error.code === "WAL_CORRUPT" || error.code === "STATE_CORRUPT";
   // A corrupt directory certainly belongs to this member, so advise deleting it. An empty one may be the wrong
   // directory. Without a quorum, `command` fails, and the directory may be the last copy of the data. Then `&&`
   // prevents `rm`. Windows shells have no common syntax for that.
   const removal = isWindows ? `\nOnly if that succeeds, delete ${quoted(dir)}.` : ` &&\n  rm -r ${quoted(dir)}`;
   return [
-    `[${error.code}] ${why}${isDamaged ? "" : place}:`,
-    typed(`  ${command}`) + (isDamaged ? removal : ""),
+    `[${error.code}] ${why}${isCorrupt ? "" : place}:`,
+    withRunnableCommands(`  ${command}`) + (isCorrupt ? removal : ""),
     launched ? "Then it starts by itself." : "Then start it again.",
   ].join("\n");
 }
@@ -146,7 +146,7 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
   }
 
   const { node } = first;
-  const place: MemberPlace = {
+  const place: MemberDetails = {
     name: run.name,
     id: formatId(node.id),
     pid: process.pid,
@@ -156,8 +156,8 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
   };
   if (run.launched) process.send?.({ event: "up", ...place } satisfies MemberUp);
   else {
-    void tell(node, (event) => {
-      (run.json ? sayAsJson : sayAsText)({ ...event, ...place });
+    void reportProgress(node, (event) => {
+      (run.json ? printJsonEvent : printTextEvent)({ ...event, ...place });
       if (event.event === "ready") notifySystemd();
     });
   }
@@ -181,11 +181,11 @@ function notifySystemd(): void {
   notifier.once("error", (error) => process.stderr.write(`warning: cannot notify systemd: ${error.message}\n`));
 }
 
-function sayAsJson(event: MemberEvent): void {
+function printJsonEvent(event: MemberEvent): void {
   process.stdout.write(`${JSON.stringify(event)}\n`);
 }
 
-function sayAsText(event: MemberEvent): void {
+function printTextEvent(event: MemberEvent): void {
   const { name, clientUrl, peerUrl } = event;
   const what = event.event === "ready" ? "ready" : `waits for a majority of ${event.majorityOf.join(", ")}`;
   const peers = peerUrl === "" ? "" : `, peers ${peerUrl}`;
@@ -193,18 +193,18 @@ function sayAsText(event: MemberEvent): void {
 }
 
 /** Reports that the member is waiting for a quorum, and then that it is ready. */
-async function tell(node: Node, say: (event: StartProgress) => void): Promise<void> {
+async function reportProgress(node: Node, report: (event: StartProgress) => void): Promise<void> {
   if (node.leader === undefined) {
     const names = node.members.map(({ name, peerUrls }) => name || peerUrls.join()).sort();
     // A single member elects itself at once.
-    if (names.length > 1) say({ event: "waiting", majorityOf: names });
-    if (!(await hasMajority(node))) return;
+    if (names.length > 1) report({ event: "waiting", majorityOf: names });
+    if (!(await waitForQuorum(node))) return;
   }
-  say({ event: "ready" });
+  report({ event: "ready" });
 }
 
 /** Waits for a quorum. Resolves with false if the member stops first. */
-async function hasMajority(node: Node): Promise<boolean> {
+async function waitForQuorum(node: Node): Promise<boolean> {
   await using client = node.client();
   for (;;) {
     try {
@@ -220,7 +220,7 @@ async function hasMajority(node: Node): Promise<boolean> {
   }
 }
 
-function listen(launched: boolean, stop: (how: Stop) => void): void {
+function listenForStop(launched: boolean, stop: (how: Stop) => void): void {
   if (launched) {
     // Ctrl-C and a closed terminal signal the whole process group. The launcher decides when its members stop.
     process.on("SIGINT", () => {});
@@ -235,7 +235,7 @@ function listen(launched: boolean, stop: (how: Stop) => void): void {
     if (!process.connected) orphaned();
     return;
   }
-  obeySignals(
+  handleStopSignals(
     () => stop({ handOver: true }),
     (exitCode) => process.exit(exitCode),
   );
@@ -247,18 +247,18 @@ function listen(launched: boolean, stop: (how: Stop) => void): void {
  *
  * `nohup` makes a process ignore SIGHUP, but Node.js undoes that. So a process without a terminal ignores SIGHUP here.
  */
-export function obeySignals(stop: () => void, kill: (exitCode: number) => void): void {
+export function handleStopSignals(stop: () => void, kill: (exitCode: number) => void): void {
   let firstAt: number | undefined;
-  const hear = (exitCode: number) => {
+  const onSignal = (exitCode: number) => {
     if (firstAt === undefined) {
       firstAt = performance.now();
       stop();
     } else if (performance.now() - firstAt > 500) kill(exitCode);
   };
   const hasTerminal = [0, 1, 2].some((fd) => isatty(fd));
-  process.on("SIGINT", () => hear(130));
-  process.on("SIGTERM", () => hear(143));
+  process.on("SIGINT", () => onSignal(130));
+  process.on("SIGTERM", () => onSignal(143));
   process.on("SIGHUP", () => {
-    if (hasTerminal) hear(129);
+    if (hasTerminal) onSignal(129);
   });
 }

@@ -8,10 +8,10 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { compare, type Op, op } from "../client/txn.ts";
 import type { Watch } from "../client/watch.ts";
-import { isTemporary } from "../concurrency/call-context.ts";
+import { isRetryable } from "../concurrency/call-context.ts";
 import { Session } from "../concurrency/session.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
-import { markOf, Pairs, type PairsOptions } from "./diff.ts";
+import { mirrorMarkerKey, Pairs, type PairsOptions } from "./diff.ts";
 import { fail, textOf } from "./exit.ts";
 import type { CallLimits } from "./globals.ts";
 
@@ -23,15 +23,15 @@ export interface MirrorOptions extends PairsOptions {
   /** Called after each full sync, with the number of keys in the destination. */
   readonly onCopied: (keys: number) => void;
   /** Called after a transient error. The mirror then retries. */
-  readonly onTrouble: (why: string) => void;
+  readonly onRetry: (why: string) => void;
 }
 
-/** etcd allows 128 operations in a transaction, and one of them writes the marker key (see `Copy`). */
-const CHANGES_MAX = 127;
-const CHANGES_BYTES = 1 << 20;
+/** etcd allows 128 operations in a transaction, and one of them writes the marker key (see `MirrorWriter`). */
+const MAX_BATCH_CHANGES = 127;
+const MAX_BATCH_BYTES = 1 << 20;
 /** If a mirror is killed, its marker key expires after this many seconds. */
 const TTL = 10;
-const AGAIN_MS = 500;
+const RETRY_DELAY_MS = 500;
 
 /** Without a value, the key was deleted. */
 interface CopiedChange {
@@ -41,10 +41,10 @@ interface CopiedChange {
 
 /** Runs until it is interrupted, or until an error that is not retryable. */
 export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
-  const { prefix, call, replace, onCopied, onTrouble } = options;
+  const { prefix, call, replace, onCopied, onRetry } = options;
   const { kvs } = await to.get(prefix, { ...call, prefix: true, limit: 2, keysOnly: true });
-  const mark = markOf(options);
-  if (!replace && kvs.some(({ key }) => !equalBytes(key, mark))) {
+  const marker = mirrorMarkerKey(options);
+  if (!replace && kvs.some(({ key }) => !equalBytes(key, marker))) {
     fail(
       "error",
       "--to already holds keys. With --replace they are overwritten, and deleted if --from does not have them",
@@ -52,13 +52,13 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
   }
   while (!call.signal.aborted) {
     try {
-      await using copy = await Copy.open(to, options);
-      const { header, kvs } = await from.get(mark, call);
+      await using copy = await MirrorWriter.open(to, options);
+      const { header, kvs } = await from.get(marker, call);
       // Mirroring a cluster to itself would delete its locks, and copy the mirror's own writes forever.
       if (kvs.some(copy.isOwn)) fail("badArguments", "--from and --to are the same cluster");
       const pairs = new Pairs(from, to, options);
       for await (const { key, from: original, to: there } of pairs) {
-        const value = movable(original);
+        const value = mirroredValue(original);
         const isSame =
           there !== undefined && there.lease === 0n && value !== undefined && equalBytes(value, there.value);
         if (!isSame && (value !== undefined || there !== undefined)) await copy.change(key, value);
@@ -70,29 +70,29 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
     } catch (error) {
       if (call.signal.aborted) return;
       const isMissed = StoreError.is(error, "COMPACTED") || StoreError.is(error, "SESSION_LOST");
-      if (!isMissed && !isTemporary(error, to)) throw error;
+      if (!isMissed && !isRetryable(error, to)) throw error;
       // The next full sync picks up the changes that were missed.
-      onTrouble(textOf(error));
-      await delay(AGAIN_MS);
+      onRetry(textOf(error));
+      await delay(RETRY_DELAY_MS);
     }
   }
 }
 
-function movable(kv: KeyValue | undefined): Uint8Array | undefined {
+function mirroredValue(kv: KeyValue | undefined): Uint8Array | undefined {
   return kv === undefined || kv.lease !== 0n ? undefined : kv.value;
 }
 
 /**
- * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key (`markOf`). So a
+ * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key (`mirrorMarkerKey`). So a
  * retried transaction is applied only once, and a second mirror is fenced off.
  */
-class Copy implements AsyncDisposable {
+class MirrorWriter implements AsyncDisposable {
   readonly #to: Client;
   readonly #options: MirrorOptions;
   readonly #session: Session;
-  readonly #mark: Uint8Array;
+  readonly #markerKey: Uint8Array;
   /** The mod revision of the marker key. */
-  #writtenAt = 0;
+  #markerRevision = 0;
   /** The latest change of each key. Older ones are not written. */
   readonly #changes = new Map<string, CopiedChange>();
   #bytes = 0;
@@ -101,13 +101,13 @@ class Copy implements AsyncDisposable {
     this.#to = to;
     this.#options = options;
     this.#session = session;
-    this.#mark = markOf(options);
+    this.#markerKey = mirrorMarkerKey(options);
   }
 
-  static async open(to: Client, options: MirrorOptions): Promise<Copy> {
+  static async open(to: Client, options: MirrorOptions): Promise<MirrorWriter> {
     // If the grant's response is lost, the lease expires by itself.
-    const session = await persist(to, options, (call) => Session.open(to, { ttl: TTL, ...call }));
-    const copy = new Copy(to, options, session);
+    const session = await withRetry(to, options, (call) => Session.open(to, { ttl: TTL, ...call }));
+    const copy = new MirrorWriter(to, options, session);
     try {
       await copy.write();
       return copy;
@@ -118,7 +118,7 @@ class Copy implements AsyncDisposable {
   }
 
   /** Whether this mirror wrote the marker key. */
-  readonly isOwn = (mark: KeyValue): boolean => mark.lease === this.#session.lease;
+  readonly isOwn = (marker: KeyValue): boolean => marker.lease === this.#session.lease;
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#session[Symbol.asyncDispose]();
@@ -126,9 +126,9 @@ class Copy implements AsyncDisposable {
 
   /** Adds a change to the next transaction. Without a value, deletes the key. */
   async change(key: Uint8Array, value: Uint8Array | undefined): Promise<void> {
-    if (equalBytes(key, this.#mark)) return;
+    if (equalBytes(key, this.#markerKey)) return;
     const size = key.length + (value?.length ?? 0);
-    if (this.#changes.size === CHANGES_MAX || this.#bytes + size > CHANGES_BYTES) await this.write();
+    if (this.#changes.size === MAX_BATCH_CHANGES || this.#bytes + size > MAX_BATCH_BYTES) await this.write();
     this.#changes.set(toByteString(key), { key, value });
     this.#bytes += size;
   }
@@ -137,11 +137,12 @@ class Copy implements AsyncDisposable {
     for (let reading = watch.next(); ; ) {
       const { value: batch } = await reading;
       if (batch === undefined) return;
-      for (const { kv, type } of batch.events) await this.change(kv.key, type === "put" ? movable(kv) : undefined);
+      for (const { kv, type } of batch.events)
+        await this.change(kv.key, type === "put" ? mirroredValue(kv) : undefined);
       reading = watch.next();
       let hasMore = false;
-      const look = (): void => void (hasMore = true);
-      reading.then(look, look);
+      const onSettled = (): void => void (hasMore = true);
+      reading.then(onSettled, onSettled);
       await nextTurn();
       // Under load, the next changes have arrived by now. Write them in the same transaction.
       if (!hasMore) await this.write();
@@ -174,7 +175,7 @@ class Copy implements AsyncDisposable {
    */
   async #writeAlone({ key, value }: CopiedChange): Promise<void> {
     await this.#commit([]);
-    await persist(this.#to, this.#options, async (call) => {
+    await withRetry(this.#to, this.#options, async (call) => {
       this.#session.assertHeld();
       await (value === undefined ? this.#to.delete(key, call) : this.#to.put(key, value, call));
     });
@@ -182,24 +183,24 @@ class Copy implements AsyncDisposable {
   }
 
   async #commit(changes: readonly Op[]): Promise<void> {
-    const { onTrouble } = this.#options;
+    const { onRetry } = this.#options;
     const { lease } = this.#session;
-    await persist(this.#to, this.#options, async (call) => {
+    await withRetry(this.#to, this.#options, async (call) => {
       for (;;) {
         this.#session.assertHeld();
         const written = await this.#to
           .txn(call)
-          .if(compare.modRevision(this.#mark, "=", this.#writtenAt))
-          .then(op.put(this.#mark, "", { lease }), ...changes)
+          .if(compare.modRevision(this.#markerKey, "=", this.#markerRevision))
+          .then(op.put(this.#markerKey, "", { lease }), ...changes)
           .commit();
         // An earlier attempt may have been applied, and only its response was lost.
-        const mark = written.succeeded ? written.revision : await this.#ownMark(call);
-        if (mark !== undefined) {
-          this.#writtenAt = mark;
+        const marker = written.succeeded ? written.revision : await this.#ownMarkerRevision(call);
+        if (marker !== undefined) {
+          this.#markerRevision = marker;
           return;
         }
-        onTrouble("another mirror writes to --to, or did a few seconds ago");
-        await delay(AGAIN_MS, undefined, call);
+        onRetry("another mirror writes to --to, or did a few seconds ago");
+        await delay(RETRY_DELAY_MS, undefined, call);
       }
     });
   }
@@ -208,27 +209,27 @@ class Copy implements AsyncDisposable {
    * The revision at which this mirror wrote the marker key, or `undefined` if it has not written it yet. Throws
    * `SESSION_LOST` if the key has expired, or now belongs to another mirror.
    */
-  async #ownMark(call: CallLimits): Promise<number | undefined> {
-    const [mark] = (await this.#to.get(this.#mark, call)).kvs;
-    if (mark?.lease === this.#session.lease) return mark.modRevision;
-    if (this.#writtenAt > 0) throw new StoreError("SESSION_LOST");
+  async #ownMarkerRevision(call: CallLimits): Promise<number | undefined> {
+    const [marker] = (await this.#to.get(this.#markerKey, call)).kvs;
+    if (marker?.lease === this.#session.lease) return marker.modRevision;
+    if (this.#markerRevision > 0) throw new StoreError("SESSION_LOST");
     return undefined;
   }
 }
 
 /** Retries while the destination is unreachable. */
-async function persist<T>(
+async function withRetry<T>(
   to: Client,
-  { call, onTrouble }: MirrorOptions,
+  { call, onRetry }: MirrorOptions,
   attempt: (call: CallLimits) => Promise<T>,
 ): Promise<T> {
   for (;;) {
     try {
       return await attempt(call);
     } catch (error) {
-      if (call.signal.aborted || !isTemporary(error, to)) throw error;
-      onTrouble(textOf(error));
-      await delay(AGAIN_MS, undefined, call);
+      if (call.signal.aborted || !isRetryable(error, to)) throw error;
+      onRetry(textOf(error));
+      await delay(RETRY_DELAY_MS, undefined, call);
     }
   }
 }

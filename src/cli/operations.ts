@@ -23,7 +23,7 @@ export function parseLease(text: string): LeaseId {
 }
 
 /** The selected key range, as client options. */
-export function selected(
+export function rangeSelection(
   command: string,
   rangeEnd: Text | undefined,
   { prefix = false, fromKey = false }: RangeSelection,
@@ -49,16 +49,16 @@ const TARGETS: Record<string, SortTarget> = {
 };
 
 /** A case-insensitive lookup of a flag's value. */
-function word<T>(table: Record<string, T>, text: string, what: string): T {
+function lookUp<T>(table: Record<string, T>, text: string, what: string): T {
   return table[text.toUpperCase()] ?? fail("badFeature", `bad ${what} ${text}`);
 }
 
 export function getRequest(key: Text, rangeEnd: Text | undefined, flags: GetFlags): RangeRequest {
   const { consistency, limit, keysOnly, countOnly } = flags;
-  const range = selected("get", rangeEnd, flags);
+  const range = rangeSelection("get", rangeEnd, flags);
   if (consistency !== "l" && consistency !== "s") fail("badFeature", `unknown consistency flag "${consistency}"`);
-  const sortTarget = word(TARGETS, flags.sortBy, "sort target");
-  const sortOrder = word(ORDERS, flags.order, "sort order");
+  const sortTarget = lookUp(TARGETS, flags.sortBy, "sort target");
+  const sortOrder = lookUp(ORDERS, flags.order, "sort order");
   const request = rangeRequest(key, {
     ...range,
     limit,
@@ -75,15 +75,15 @@ export function getRequest(key: Text, rangeEnd: Text | undefined, flags: GetFlag
   return { ...request, sortOrder: sortTarget === "key" && sortOrder === "ascend" ? "none" : sortOrder, sortTarget };
 }
 
-/** Yields the response: paginated if `inPages` is true and the keys come in key order, otherwise in one piece. */
-export async function* read(
+/** Yields the response: paginated if `paginate` is true and the keys come in key order, otherwise in one piece. */
+export async function* readRange(
   request: RangeRequest,
-  inPages: boolean,
-  ask: (request: RangeRequest) => Promise<Response<RangeResult>>,
+  paginate: boolean,
+  send: (request: RangeRequest) => Promise<Response<RangeResult>>,
 ): AsyncGenerator<Response<RangeResult>, void, undefined> {
   const isSorted = request.sortOrder !== "none" || request.sortTarget !== "key";
-  if (inPages && !isSorted && !isOneKey(request)) yield* pagesOf(request, ask);
-  else yield await ask(request);
+  if (paginate && !isSorted && !isOneKey(request)) yield* pagesOf(request, send);
+  else yield await send(request);
 }
 
 export function putOf(key: Text, value: Text | undefined, flags: PutFlags): PutRequest {
@@ -93,5 +93,5 @@ export function putOf(key: Text, value: Text | undefined, flags: PutFlags): PutR
 }
 
 export function delRequest(key: Text, rangeEnd: Text | undefined, flags: DelFlags): DeleteRangeRequest {
-  return deleteRequest(key, { ...selected("del", rangeEnd, flags), prevKv: flags.prevKv });
+  return deleteRequest(key, { ...rangeSelection("del", rangeEnd, flags), prevKv: flags.prevKv });
 }

@@ -8,17 +8,17 @@ import type { StoreError } from "../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts";
 import type { HashKvResponse, StatusResponse } from "../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../client/watch.ts";
-import type { Finding } from "../health/checks.ts";
+import type { HealthIssue } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
 import { keyValue, memberInfo } from "../protocol/common-messages.ts";
 import type { KeyValue, Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Permission, PermissionType } from "../protocol/permission.ts";
-import { LEVEL_COUNT_MAX, prefixEnd } from "../protocol/range.ts";
+import { FOLDER_COUNT_MAX, prefixEnd } from "../protocol/range.ts";
 import type { ChildEntry, MembersResult, Response } from "../protocol/responses.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import { fail } from "./exit.ts";
 import type { Format } from "./formats.ts";
-import { base64, fieldJson, goJson, headerJson, type Json, responseJson, some } from "./go-json.ts";
+import { base64, fieldJson, goJson, headerJson, type Json, omitEmpty, responseJson } from "./go-json.ts";
 import { quote, quoteText } from "./go-quote.ts";
 
 export interface OutputOptions {
@@ -27,7 +27,7 @@ export interface OutputOptions {
 }
 
 /** Details that the output shows but the response does not contain. */
-export interface About {
+export interface OutputDetails {
   readonly countOnly?: boolean;
   readonly valueOnly?: boolean;
   readonly revision?: number;
@@ -43,11 +43,11 @@ export interface About {
   readonly done?: string;
 }
 
-export type ResponseOptions = OutputOptions & About;
+export type ResponseOptions = OutputOptions & OutputDetails;
 
-export interface EndpointAnswer<T> {
+export interface EndpointResponse<T> {
   readonly endpoint: string;
-  readonly answer: T;
+  readonly response: T;
 }
 
 export interface EndpointHealth {
@@ -89,7 +89,7 @@ function shownJson(response: Response, hex: boolean): Json {
     case "leaseTimeToLive": {
       const { id, ttl, grantedTtl, keys } = result;
       // Go prints an absent list as null.
-      return { ...headerJson(header), id, ttl, "granted-ttl": grantedTtl, keys: some(keys.map(base64)) ?? null };
+      return { ...headerJson(header), id, ttl, "granted-ttl": grantedTtl, keys: omitEmpty(keys.map(base64)) ?? null };
     }
     case "leaseList":
       return { ...headerJson(header), leases: result.leases.map((id) => ({ id })) };
@@ -118,7 +118,7 @@ export function formatWatch({ header, events }: WatchResponse, options: OutputOp
 type Row = readonly (string | number | boolean)[];
 
 /** One response in each format that it supports. */
-interface Forms<T> {
+interface Formatters<T> {
   readonly json: () => Json;
   /** The rows of the table. The first one is the heading. */
   readonly table?: () => readonly [head: readonly string[], ...rows: readonly Row[]];
@@ -126,11 +126,11 @@ interface Forms<T> {
   readonly simple?: () => T;
 }
 
-function formatted<T = string>({ format }: OutputOptions, forms: Forms<T>): T | string {
-  if (format === "json") return `${goJson(forms.json())}\n`;
-  if (format === "simple" && forms.simple !== undefined) return forms.simple();
-  if (forms.table === undefined) return fail("badFeature", `${format} not supported as output format`);
-  const [head, ...rows] = forms.table();
+function formatted<T = string>({ format }: OutputOptions, formatters: Formatters<T>): T | string {
+  if (format === "json") return `${goJson(formatters.json())}\n`;
+  if (format === "simple" && formatters.simple !== undefined) return formatters.simple();
+  if (formatters.table === undefined) return fail("badFeature", `${format} not supported as output format`);
+  const [head, ...rows] = formatters.table();
   return format === "table" ? table(head, rows) : rows.map((row) => `${row.join(", ")}\n`).join("");
 }
 
@@ -265,7 +265,7 @@ const STATUS_HEAD = [
   ...["downgrade target version", "downgrade enabled"],
 ];
 
-function statusRow({ endpoint, answer }: EndpointAnswer<StatusResponse>): Row {
+function statusRow({ endpoint, response: answer }: EndpointResponse<StatusResponse>): Row {
   return [
     endpoint,
     formatId(answer.header.memberId),
@@ -286,25 +286,25 @@ function statusRow({ endpoint, answer }: EndpointAnswer<StatusResponse>): Row {
   ];
 }
 
-export function formatStatuses(rows: readonly EndpointAnswer<StatusResponse>[], options: OutputOptions): string {
+export function formatStatuses(rows: readonly EndpointResponse<StatusResponse>[], options: OutputOptions): string {
   return formatted(options, {
     table: () => [STATUS_HEAD, ...rows.map(statusRow)],
     json: () =>
-      rows.map(({ endpoint, answer }) => ({
+      rows.map(({ endpoint, response: answer }) => ({
         Endpoint: endpoint,
         Status: { ...responseJson({ header: answer.header, result: answer }), downgradeInfo: {} },
       })),
   });
 }
 
-export function formatHashes(rows: readonly EndpointAnswer<HashKvResponse>[], options: OutputOptions): string {
+export function formatHashes(rows: readonly EndpointResponse<HashKvResponse>[], options: OutputOptions): string {
   return formatted(options, {
     table: () => [
       ["endpoint", "hash", "hash_revision"],
-      ...rows.map(({ endpoint, answer }) => [endpoint, answer.hash, answer.hashRevision]),
+      ...rows.map(({ endpoint, response: answer }) => [endpoint, answer.hash, answer.hashRevision]),
     ],
     json: () =>
-      rows.map(({ endpoint, answer }) => ({
+      rows.map(({ endpoint, response: answer }) => ({
         Endpoint: endpoint,
         HashKV: responseJson({ header: answer.header, result: answer }),
       })),
@@ -319,20 +319,20 @@ export function formatHealth(rows: readonly EndpointHealth[], options: OutputOpt
     ],
     json: () =>
       rows.map(({ endpoint, health, tookMs, error = "" }) => ({
-        ...{ endpoint, health, took: goDuration(tookMs), error: some(error) },
+        ...{ endpoint, health, took: goDuration(tookMs), error: omitEmpty(error) },
       })),
   });
 }
 
 // --- health ---
 
-export function formatFindings(
-  found: readonly Finding[],
+export function formatHealthIssues(
+  found: readonly HealthIssue[],
   members: readonly MemberStats[],
   options: OutputOptions,
 ): string {
   return formatted(options, {
-    simple: () => (found.length === 0 ? `all is well: ${summary(members)}\n` : findingLines(found)),
+    simple: () => (found.length === 0 ? `all is well: ${summary(members)}\n` : healthIssueLines(found)),
     json: () => ({
       healthy: found.length === 0,
       findings: found.map(({ id, severity, member, text, action, command, on }) => ({
@@ -347,7 +347,7 @@ export function formatFindings(
 }
 
 /** Groups health issues of the same kind, and prints their advice only once. */
-function findingLines(found: readonly Finding[]): string {
+function healthIssueLines(found: readonly HealthIssue[]): string {
   return [...new Set(found.map(({ id }) => id))]
     .map((id) => {
       const same = found.filter((finding) => finding.id === id);
@@ -379,7 +379,7 @@ const TOP_HEAD = [
 /** A table of the members, with the health issues below it. `columns` is the width of the terminal. */
 export function formatTop(
   members: readonly MemberStats[],
-  found: readonly Finding[],
+  found: readonly HealthIssue[],
   columns: number = Infinity,
 ): string {
   const newest = newestOf(members);
@@ -406,12 +406,12 @@ export function formatTop(
     ];
   });
   const wide = table(TOP_HEAD, rows);
-  const shown = wide.indexOf("\n") <= columns ? wide : upright(rows, columns);
-  return `${shown}${found.length === 0 ? "all is well\n" : findingLines(found)}`;
+  const shown = wide.indexOf("\n") <= columns ? wide : transposedTable(rows, columns);
+  return `${shown}${found.length === 0 ? "all is well\n" : healthIssueLines(found)}`;
 }
 
 /** The transposed table: one column per member, as many as fit into the terminal. The other members follow below. */
-function upright(rows: readonly (readonly string[])[], columns: number): string {
+function transposedTable(rows: readonly (readonly string[])[], columns: number): string {
   // The error of a member that is down is too long. The health issues already report that it does not respond.
   const cells = rows.map((row) => (row[1] === "down" ? row.with(2, "") : row));
   const [first, width] = [TOP_HEAD, cells.flat()].map((texts) => Math.max(...texts.map(({ length }) => length)) + 2);
@@ -421,48 +421,48 @@ function upright(rows: readonly (readonly string[])[], columns: number): string 
       `${[name.padEnd(first!), ...cells.slice(0, fitting).map((row) => row[i]!.padStart(width!))].join("")}\n`,
   );
   const others = rows.slice(fitting);
-  return `${lines.join("")}\n${others.length === 0 ? "" : upright(others, columns)}`;
+  return `${lines.join("")}\n${others.length === 0 ? "" : transposedTable(others, columns)}`;
 }
 
 // --- key tree ---
 
 /** A folder or a key, with the folders and keys below it. */
-export interface Branch extends ChildEntry {
-  readonly below: readonly Branch[];
+export interface TreeNode extends ChildEntry {
+  readonly below: readonly TreeNode[];
   /** True if `below` is truncated. */
   readonly more: boolean;
 }
 
-type Below = Pick<Branch, "below" | "more">;
+type Subtree = Pick<TreeNode, "below" | "more">;
 
-export function formatTree(prefix: Uint8Array, tree: Below, options: OutputOptions): string {
+export function formatTree(prefix: Uint8Array, tree: Subtree, options: OutputOptions): string {
   return formatted(options, {
     simple: () => treeLines(prefix, tree, "", options.hex).join(""),
     json: () => treeJson(tree),
   });
 }
 
-function treeLines(prefix: Uint8Array, { below, more }: Below, indent: string, hex: boolean): string[] {
+function treeLines(prefix: Uint8Array, { below, more }: Subtree, indent: string, hex: boolean): string[] {
   const lines = below.flatMap((branch) => {
     const rest = branch.key.subarray(prefix.length);
     const name = hex ? escapedHex(rest) : quote(rest).slice(1, -1);
-    const count = branch.count > LEVEL_COUNT_MAX ? `${LEVEL_COUNT_MAX}+` : branch.count;
+    const count = branch.count > FOLDER_COUNT_MAX ? `${FOLDER_COUNT_MAX}+` : branch.count;
     const line = `${indent}${name}${branch.isFolder ? `  ${count}` : ""}\n`;
     return [line, ...treeLines(branch.key, branch, `${indent}  `, hex)];
   });
   return more ? [...lines, `${indent}...\n`] : lines;
 }
 
-function treeJson({ below, more }: Below): Json {
+function treeJson({ below, more }: Subtree): Json {
   return {
     entries: below.map((branch) => ({
       key: base64(branch.key),
-      isFolder: some(branch.isFolder),
+      isFolder: omitEmpty(branch.isFolder),
       count: branch.count,
-      mod_revision: some(branch.modRevision),
+      mod_revision: omitEmpty(branch.modRevision),
       below: branch.below.length === 0 ? undefined : treeJson(branch),
     })),
-    more: some(more),
+    more: omitEmpty(more),
   };
 }
 

@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { type Command, CommanderError } from "commander";
 import { isError } from "../base/errors.ts";
 import { EXIT, exitCodeOf, fail, memberReasonOf, reasonOf } from "./exit.ts";
-import { withPlainSwitches } from "./globals.ts";
+import { normalizeBooleanFlags } from "./globals.ts";
 import { buildProgram } from "./program.ts";
 
 /** The root command, followed by the subcommands that `args` name, such as `member` and `add`. */
@@ -22,7 +22,7 @@ function commandsOf(program: Command, args: readonly string[]): readonly Command
  * Rejects arguments that are not valid UTF-8. Node.js replaces their bytes with U+FFFD, so a command could delete a
  * different key than the user named.
  */
-function refuseBytes(args: readonly string[]): void {
+function requireUtf8(args: readonly string[]): void {
   const changed = args.find((arg) => arg.includes("\ufffd"));
   // The user may really have typed U+FFFD. Only Linux exposes the raw arguments.
   const given = "/proc/self/cmdline";
@@ -32,15 +32,15 @@ function refuseBytes(args: readonly string[]): void {
 }
 
 /** What other tools call these commands. The parser itself suggests only names that look similar. */
-const OTHER_NAMES: Readonly<Record<string, string>> = {
+const COMMAND_SUGGESTIONS: Readonly<Record<string, string>> = {
   ...{ ls: "tree", list: "tree", keys: "get --prefix" },
   ...{ delete: "del", rm: "del", remove: "del", set: "put" },
 };
 
 function reasonOfParser(error: CommanderError, program: Command | undefined): string {
   const [name = ""] = program?.args ?? [];
-  if (error.code !== "commander.unknownCommand" || !Object.hasOwn(OTHER_NAMES, name)) return reasonOf(error);
-  return `unknown command '${name}' (Did you mean ${OTHER_NAMES[name]}?)`;
+  if (error.code !== "commander.unknownCommand" || !Object.hasOwn(COMMAND_SUGGESTIONS, name)) return reasonOf(error);
+  return `unknown command '${name}' (Did you mean ${COMMAND_SUGGESTIONS[name]}?)`;
 }
 
 async function run(args: readonly string[]): Promise<number> {
@@ -50,10 +50,10 @@ async function run(args: readonly string[]): Promise<number> {
     if (value === "" && /^(QUORATE|ETCDCTL)_/.test(name)) delete process.env[name];
   }
   try {
-    refuseBytes(args);
+    requireUtf8(args);
     program = await buildProgram(args);
     const options = commandsOf(program, args).flatMap((command) => command.options);
-    await program.parseAsync(withPlainSwitches(args, options), { from: "user" });
+    await program.parseAsync(normalizeBooleanFlags(args, options), { from: "user" });
     return EXIT.ok;
   } catch (error) {
     if (error instanceof CommanderError) {
@@ -81,7 +81,7 @@ const PARENT_POLL_MS = 250;
  * npm forwards a signal only to the shell that runs this command. The shell dies, but the command would keep running.
  * So a command that npm has started exits when its parent exits.
  */
-function endWithNpm(): void {
+function exitWithNpm(): void {
   const { npm_package_name: name, npm_lifecycle_script: script = "" } = process.env;
   // A cluster may outlive npm if another application started it, or if the script put it in the background with "&".
   if (!`${name} ${script}`.includes("quorate") || /[^&>]&(?![&>])/.test(script)) return;
@@ -96,7 +96,7 @@ function endWithNpm(): void {
 /** Returns the exit code. */
 export async function main(args: readonly string[]): Promise<number> {
   // `quorate cluster` starts its members with --launched. They stop by themselves when the launcher exits.
-  if (!args.includes("--launched")) endWithNpm();
+  if (!args.includes("--launched")) exitWithNpm();
   // A member must survive a broken pipe. Client commands exit instead (`withClient` in globals.ts).
   for (const stream of [process.stdout, process.stderr]) {
     stream.on("error", (error: NodeJS.ErrnoException) => {

@@ -4,7 +4,7 @@
  */
 import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../node/tls.ts";
-import { PAGE_MODES, type UiMode } from "../protocol/request-table.ts";
+import { UI_MODES, type UiMode } from "../protocol/request-table.ts";
 import type { StaticMember } from "../replica/options.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/background/compactor.ts";
 import { commaList, type QuorateCommand, wholeNumber } from "./globals.ts";
@@ -12,7 +12,7 @@ import { commaList, type QuorateCommand, wholeNumber } from "./globals.ts";
 export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
-export const NUMBERS = {
+export const NUMERIC_SETTINGS = {
   heartbeatIntervalMs: "milliseconds between two heartbeats of the leader (100)",
   electionTimeoutMs: "milliseconds without a leader until a member campaigns (1000)",
   maxRequestBytes: "largest request in bytes (1572864)",
@@ -27,7 +27,7 @@ export const NUMBERS = {
   quotaBackendBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
 } as const;
 /** The minimum of each setting, if it is not 1. */
-export const LEAST: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
+export const MINIMUMS: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
 /** PEM files, under etcd's names. */
 export const TLS_FILES = {
   certFile: "certificate for addresses that begin with wss:// or https://",
@@ -43,7 +43,7 @@ export const TLS_FLAGS = {
 } as const;
 
 /** The server applies the defaults for settings that are missing here. */
-export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NUMBERS, number | undefined>>> {
+export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NUMERIC_SETTINGS, number | undefined>>> {
   readonly token?: string | undefined;
   readonly dir?: string | undefined;
   readonly secretFile?: string | undefined;
@@ -69,7 +69,7 @@ export interface ClusterOverrides extends ClusterSettings {
 
 const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 /** Parses a member list as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
-export function memberList(text: string): readonly StaticMember[] {
+export function parseMemberList(text: string): readonly StaticMember[] {
   return commaList(text).map((item) => {
     const equals = item.indexOf("=");
     const [name, peerUrl] = [item.slice(0, equals), item.slice(equals + 1)];
@@ -91,13 +91,13 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
       "allow clients on other machines without certificates; anyone who reaches the port may do everything",
     )
     .setting("allowed-origins", "<list>", "web origins whose pages may connect (none)", commaList)
-    .choice("ui", "<mode>", "what the web page at /ui/ may do (edit on loopback, else read)", PAGE_MODES)
+    .choice("ui", "<mode>", "what the web page at /ui/ may do (edit on loopback, else read)", UI_MODES)
     .switch("etcd-api", "serve etcd's gRPC and JSON API; --etcd-api=false turns it off (true)")
     .choice("log-level", "<level>", "debug, info, warn, error or silent (warn)", LOG_LEVELS);
   for (const [name, what] of Object.entries(TLS_FILES)) command.setting(kebab(name), "<file>", what);
   for (const [name, what] of Object.entries(TLS_FLAGS)) command.switch(kebab(name), what);
-  for (const [name, what] of Object.entries(NUMBERS)) {
-    command.setting(kebab(name), "<n>", what, wholeNumber(LEAST[name] ?? 1));
+  for (const [name, what] of Object.entries(NUMERIC_SETTINGS)) {
+    command.setting(kebab(name), "<n>", what, wholeNumber(MINIMUMS[name] ?? 1));
   }
   return command
     .choice(

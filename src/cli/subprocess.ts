@@ -7,21 +7,21 @@ import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { LONGEST_MS } from "../platform/node/clock.ts";
+import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import { isWindows } from "../platform/node/windows.ts";
 
 /** The grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 5_000;
-const LOOK_MS = 20;
+const POLL_MS = 20;
 /** SIGTSTP takes effect within this time. */
-const STOPPED_MS = 50;
+const SUSPEND_MS = 50;
 /** How long to wait for processes that survive SIGKILL because they belong to another user. */
-const UNKILLED_MS = 2_000;
+const KILL_WAIT_MS = 2_000;
 
 /** A lock or leadership that the command must not outlive. */
 export interface LockDeadline {
   /** Milliseconds for which the lock is guaranteed to be held. A lease renewal raises this. */
-  left(): number;
+  remainingMs(): number;
   /** The command gets SIGTERM this long before the lock may expire. */
   readonly warningMs: number;
   /** Aborts when the lock is lost. The command is then killed at once. */
@@ -66,27 +66,32 @@ export async function runCommand(
   watchdog?.stdin?.write(`${group}\n`);
   const send = (signal: NodeJS.Signals): void => (isWindows ? signalTree(child, signal) : signalGroup(group, signal));
 
-  let killing: NodeJS.Timeout | undefined;
+  let killTimer: NodeJS.Timeout | undefined;
   let killedAt: number | undefined;
   const kill = (): void => {
     killedAt ??= performance.now();
     send("SIGKILL");
   };
   const end = (signal: NodeJS.Signals): void => {
-    killing ??= setTimeout(kill, GRACE_MS);
+    killTimer ??= setTimeout(kill, GRACE_MS);
     send(signal);
   };
 
-  let isOver = false;
-  let looking: NodeJS.Timeout | undefined;
+  let isExpired = false;
+  let deadlineTimer: NodeJS.Timeout | undefined;
   /** Runs again at each deadline, because a lease renewal may have extended it. */
-  const lookAt = (held: LockDeadline): void => {
-    const untilEnd = held.left() - LOOK_MS;
+  const checkDeadline = (held: LockDeadline): void => {
+    const untilEnd = held.remainingMs() - POLL_MS;
     const untilWarning = untilEnd - held.warningMs;
-    if (untilWarning <= 0 && !isOver) end("SIGTERM");
-    if (untilWarning <= 0) isOver = true;
+    if (untilWarning <= 0 && !isExpired) end("SIGTERM");
+    if (untilWarning <= 0) isExpired = true;
     if (untilEnd <= 0) kill();
-    else looking = setTimeout(lookAt, Math.min(untilWarning > 0 ? untilWarning : untilEnd, LONGEST_MS), held);
+    else
+      deadlineTimer = setTimeout(
+        checkDeadline,
+        Math.min(untilWarning > 0 ? untilWarning : untilEnd, MAX_TIMER_MS),
+        held,
+      );
   };
   const handlers: Partial<Record<NodeJS.Signals, () => void>> = {
     SIGTERM: () => end("SIGTERM"),
@@ -104,33 +109,33 @@ export async function runCommand(
       // The timer fires after a shell has resumed this process, or right away if there is no shell.
       setTimeout(() => {
         process.on("SIGTSTP", stop);
-        signalGroup(group, hold.left() > 0 ? "SIGCONT" : "SIGKILL");
-      }, STOPPED_MS);
+        signalGroup(group, hold.remainingMs() > 0 ? "SIGCONT" : "SIGKILL");
+      }, SUSPEND_MS);
     };
     handlers.SIGTSTP = stop;
     hold.lost.addEventListener("abort", kill, { once: true });
     if (hold.lost.aborted) kill();
-    lookAt(hold);
+    checkDeadline(hold);
   }
   for (const [signal, handler] of Object.entries(handlers)) process.on(signal, handler);
 
   try {
     const result = await ended;
-    if (!isWindows && (hold !== undefined || killing !== undefined)) {
+    if (!isWindows && (hold !== undefined || killTimer !== undefined)) {
       // The command may have left processes behind. On Windows, they cannot be found once the command has exited.
-      if (runs(group)) end("SIGTERM");
-      while (runs(group)) {
-        if (killedAt !== undefined && performance.now() - killedAt > UNKILLED_MS) {
+      if (isGroupRunning(group)) end("SIGTERM");
+      while (isGroupRunning(group)) {
+        if (killedAt !== undefined && performance.now() - killedAt > KILL_WAIT_MS) {
           process.stderr.write(`processes of the command still run and cannot be killed (process group ${group})\n`);
           break;
         }
-        await delay(LOOK_MS);
+        await delay(POLL_MS);
       }
     }
-    return isOver || hold?.lost.aborted === true ? undefined : result;
+    return isExpired || hold?.lost.aborted === true ? undefined : result;
   } finally {
-    clearTimeout(killing);
-    clearTimeout(looking);
+    clearTimeout(killTimer);
+    clearTimeout(deadlineTimer);
     hold?.lost.removeEventListener("abort", kill);
     for (const [signal, handler] of Object.entries(handlers)) process.off(signal, handler);
     watchdog?.stdin?.end("over\n");
@@ -155,7 +160,7 @@ function signalGroup(group: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-group, signal);
   } catch {
-    // The group has exited, or belongs to another user. `runs` detects which.
+    // The group has exited, or belongs to another user. `isGroupRunning` detects which.
   }
 }
 
@@ -170,7 +175,7 @@ function signalTree(child: ChildProcess, signal: NodeJS.Signals): void {
   // Use the full path, because Windows would search the working directory first.
   const taskkill = join(process.env.SystemRoot ?? "C:\\Windows", "System32", "taskkill.exe");
   // Block until it is done, so that the lock is not released while a descendant still runs.
-  spawnSync(taskkill, ["/F", "/T", "/PID", String(child.pid)], { stdio: "ignore", timeout: UNKILLED_MS });
+  spawnSync(taskkill, ["/F", "/T", "/PID", String(child.pid)], { stdio: "ignore", timeout: KILL_WAIT_MS });
   child.kill("SIGKILL");
 }
 
@@ -178,7 +183,7 @@ function signalTree(child: ChildProcess, signal: NodeJS.Signals): void {
  * Whether any process of the group still runs. Zombies do not count: they may stay forever if PID 1 of a container does
  * not reap them.
  */
-function runs(group: number): boolean {
+function isGroupRunning(group: number): boolean {
   try {
     process.kill(-group, 0);
   } catch (error) {

@@ -30,7 +30,7 @@ export async function withClusters<T>(
 ): Promise<T> {
   const others = toUser === undefined ? globals : { ...globals, user: userOf({ user: toUser }), token: undefined };
   const bar = new ProgressBar(String);
-  const onProgress = (keys: number, about: number): void => bar.show(keys, about);
+  const onProgress = (keys: number, estimatedTotal: number): void => bar.show(keys, estimatedTotal);
   const both = withClient(
     globals,
     (first, call) =>

@@ -11,7 +11,7 @@ const PROMPTS = ["compares:", "success requests (get, put, del):", "failure requ
 
 export async function readTxn(interactive: boolean): Promise<TxnRequest> {
   try {
-    if (interactive) return await ask();
+    if (interactive) return await readInteractively();
     const input = await readStdin("the transaction");
     const text = textOf(input);
     if (text.includes("\ufffd") && !isUtf8(input)) {
@@ -24,7 +24,7 @@ export async function readTxn(interactive: boolean): Promise<TxnRequest> {
 }
 
 /** Reads line by line, so that a syntax error is reported at once. */
-async function ask(): Promise<TxnRequest> {
+async function readInteractively(): Promise<TxnRequest> {
   const input = createInterface({ input: process.stdin });
   try {
     const blocks = new TxnBlocks();

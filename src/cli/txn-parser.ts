@@ -20,7 +20,7 @@ import {
   type DelFlags,
   type GetFlags,
   type PutFlags,
-  parseTyped,
+  parseInputLine,
 } from "./flags.ts";
 import { quote, unquote } from "./go-quote.ts";
 import { delRequest, getRequest, parseLease, putOf } from "./operations.ts";
@@ -157,7 +157,7 @@ function parsed<F extends object>(
   words: readonly string[],
   addFlags: (command: Command) => Command,
 ): { readonly flags: F; readonly args: readonly Uint8Array[] } {
-  const command = parseTyped(words, addFlags);
+  const command = parseInputLine(words, addFlags);
   return { flags: command.opts<F>(), args: command.args.map(fromByteString) };
 }
 

@@ -4,15 +4,15 @@ import { CommanderError } from "commander";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { Watch, WatchResponse } from "../client/watch.ts";
-import { CommandError, Ended, EXIT, fail, reasonOf, textOf } from "./exit.ts";
-import { addWatchFlags, parseTyped, type WatchFlags } from "./flags.ts";
-import { afterDashes, type CallLimits, type Globals, reach, variable, withClient } from "./globals.ts";
+import { CommandError, EXIT, fail, reasonOf, SilentExit, textOf } from "./exit.ts";
+import { addWatchFlags, parseInputLine, type WatchFlags } from "./flags.ts";
+import { afterDashes, type CallLimits, envName, type Globals, requireReachable, withClient } from "./globals.ts";
 import { quote, quoteText } from "./go-quote.ts";
-import { selected } from "./operations.ts";
+import { rangeSelection } from "./operations.ts";
 import { runCommand } from "./subprocess.ts";
 
 /** Every OS accepts environment variables of this length. */
-const SHORT = 4_096;
+const SAFE_ENV_LENGTH = 4_096;
 
 /** `run` is the command to run for each event. */
 export interface ParsedWatch {
@@ -29,7 +29,7 @@ export async function watchOnce(
 ): Promise<void> {
   const run = afterDashes(argv);
   let words = given.slice(0, given.length - run.length);
-  const [fromKey, fromEnd] = [variable("WATCH_KEY"), variable("WATCH_RANGE_END")];
+  const [fromKey, fromEnd] = [envName("WATCH_KEY"), envName("WATCH_RANGE_END")];
   const [key, rangeEnd] = [process.env[fromKey], process.env[fromEnd]];
   if (key !== undefined && words.length > 0) {
     fail("badArguments", `key and range_end come from the environment (${fromKey}) or as arguments, not both`);
@@ -37,14 +37,14 @@ export async function watchOnce(
   if (key !== undefined) words = rangeEnd === undefined ? [key] : [key, rangeEnd];
   const watching = { words, run, flags };
   check(watching);
-  await reachable(globals, async (client, { signal }) => {
-    await follow(globals, open(client, watching, signal), run, signal);
+  await withReachableClient(globals, async (client, { signal }) => {
+    await printEvents(globals, open(client, watching, signal), run, signal);
   });
 }
 
 /** Opens a watch for each `watch` line of stdin. The watches run until stdin ends. */
 export async function watchInteractively(globals: Globals): Promise<void> {
-  await reachable(globals, async (client, { signal }) => {
+  await withReachableClient(globals, async (client, { signal }) => {
     const watches: Watch[] = [];
     if (process.stdin.isTTY) process.stderr.write("type a watch in each line, such as: watch greeting\n");
     const input = createInterface({ input: process.stdin });
@@ -69,7 +69,7 @@ export async function watchInteractively(globals: Globals): Promise<void> {
         continue;
       }
       watches.push(watch);
-      follow(globals, watch, watching.run, signal).catch((error) => {
+      printEvents(globals, watch, watching.run, signal).catch((error) => {
         failure ??= error;
         input.close();
       });
@@ -85,7 +85,7 @@ export function parseLine(words: readonly string[]): ParsedWatch {
   if (words[0] !== "watch") fail("badArguments", "only support watch");
   const dashes = words.indexOf("--");
   const run = dashes < 0 ? [] : words.slice(dashes + 1);
-  const command = parseTyped(words.slice(1, dashes < 0 ? undefined : dashes), addWatchFlags);
+  const command = parseInputLine(words.slice(1, dashes < 0 ? undefined : dashes), addWatchFlags);
   return { words: command.args, run, flags: command.opts<WatchFlags>() };
 }
 
@@ -114,7 +114,7 @@ function check({ words, run, flags }: ParsedWatch): void {
 
 function open(client: Client, { words: [key = "", rangeEnd], flags }: ParsedWatch, signal: AbortSignal): Watch {
   return client.watch(key, {
-    ...selected("watch", rangeEnd, flags),
+    ...rangeSelection("watch", rangeEnd, flags),
     startRevision: flags.rev,
     prevKv: flags.prevKv,
     progressNotify: flags.progressNotify,
@@ -122,7 +122,7 @@ function open(client: Client, { words: [key = "", rangeEnd], flags }: ParsedWatc
   });
 }
 
-async function follow(globals: Globals, watch: Watch, run: readonly string[], signal: AbortSignal): Promise<void> {
+async function printEvents(globals: Globals, watch: Watch, run: readonly string[], signal: AbortSignal): Promise<void> {
   const { formatWatch } = await import("./output.ts");
   try {
     for await (const batch of watch) {
@@ -152,7 +152,7 @@ async function runFor({ header, events }: WatchResponse, words: readonly string[
     if (result === 0) continue;
     const failure = typeof result === "string" ? result : `exit status ${result}`;
     process.stderr.write(`command ${quoteText(words.join(" "))} error (${failure})\n`);
-    throw new Ended(EXIT.error);
+    throw new SilentExit(EXIT.error);
   }
 }
 
@@ -161,7 +161,7 @@ async function runWith(words: readonly string[], input: Uint8Array, env: Readonl
   try {
     return await runCommand(words, env, { input });
   } catch (error) {
-    const long = Object.keys(env).filter((name) => env[name]!.length > SHORT);
+    const long = Object.keys(env).filter((name) => env[name]!.length > SAFE_ENV_LENGTH);
     if ((error as NodeJS.ErrnoException).code !== "E2BIG" || long.length === 0) throw error;
     process.stderr.write(
       `${long.join(" and ")}: too long for a variable. The command can read the value from its input\n`,
@@ -173,14 +173,17 @@ async function runWith(words: readonly string[], input: Uint8Array, env: Readonl
 }
 
 /** Sends a request first, so that a mistyped address is an error. A watch alone would wait forever. */
-function reachable(globals: Globals, use: (client: Client, call: CallLimits) => Promise<void>): Promise<void> {
+function withReachableClient(
+  globals: Globals,
+  use: (client: Client, call: CallLimits) => Promise<void>,
+): Promise<void> {
   return withClient(globals, async (client, call) => {
     try {
-      await reach(client, call);
+      await requireReachable(client, call);
       await use(client, call);
     } catch (error) {
       // Ctrl-C is the normal way to stop a watch.
-      throw call.signal.aborted ? new Ended(EXIT.interrupted) : error;
+      throw call.signal.aborted ? new SilentExit(EXIT.interrupted) : error;
     }
   });
 }

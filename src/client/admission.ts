@@ -17,7 +17,7 @@ export interface AdmissionLimits {
   readonly waitingBytes: number;
 }
 
-export interface Refusal {
+export interface Rejection {
   readonly error: StoreError;
   /** Rejects with the error. */
   readonly promise: Promise<never>;
@@ -25,13 +25,13 @@ export interface Refusal {
 
 interface QueuedCall {
   readonly size: number;
-  readonly begunAt: number;
+  readonly queuedAt: number;
   deadline: number;
   /** Removes the abort listener. */
-  forget: (() => void) | undefined;
+  unsubscribe: (() => void) | undefined;
   readonly resolve: (deadline: number) => void;
   readonly reject: (error: StoreError) => void;
-  isOver: boolean;
+  isSettled: boolean;
 }
 
 /** Many calls may have nearly the same deadline, so check for expired calls at most this often. */
@@ -47,11 +47,11 @@ export class Admission {
   #queue: QueuedCall[] = [];
   #head = 0;
   /** Calls that were queued in this iteration of the event loop. */
-  #fresh: QueuedCall[] = [];
+  #newlyQueued: QueuedCall[] = [];
   #waitingCalls = 0;
   #waitingBytes = 0;
   /** Shared by all calls that are rejected until the next call completes. */
-  #refusal: Refusal | undefined;
+  #rejection: Rejection | undefined;
 
   constructor(clock: Clock, limits: AdmissionLimits) {
     this.#clock = clock;
@@ -63,9 +63,9 @@ export class Admission {
    * Returns true if the call may be sent now, false if it must `wait` first, or a rejection (`TOO_MANY_REQUESTS`) if
    * the queue is full. Call `leave` when a call that was sent completes.
    */
-  enter(size: number): boolean | Refusal {
+  enter(size: number): boolean | Rejection {
     const { waitingCalls, waitingBytes } = this.#limits;
-    if (this.#waitingCalls === 0 && this.#hasRoom(size)) {
+    if (this.#waitingCalls === 0 && this.#hasCapacity(size)) {
       this.#calls += 1;
       this.#bytes += size;
       return true;
@@ -75,8 +75,8 @@ export class Admission {
     if (this.#waitingCalls < waitingCalls && this.#waitingBytes + size <= waitingBytes) return false;
     // An application may exceed the limit by hundreds of thousands of calls. They share one error and one promise.
     // Otherwise rejecting them would take longer than running them.
-    this.#refusal ??= refusal(new StoreError("TOO_MANY_REQUESTS"));
-    return this.#refusal;
+    this.#rejection ??= rejection(new StoreError("TOO_MANY_REQUESTS"));
+    return this.#rejection;
   }
 
   /**
@@ -86,19 +86,27 @@ export class Admission {
    */
   wait(size: number, deadline: number, signal: AbortSignal | undefined): Promise<number> {
     return new Promise((resolve, reject) => {
-      const begunAt = this.#clock.now();
-      const waiting: QueuedCall = { size, begunAt, deadline, forget: undefined, resolve, reject, isOver: false };
+      const queuedAt = this.#clock.now();
+      const waiting: QueuedCall = {
+        size,
+        queuedAt,
+        deadline,
+        unsubscribe: undefined,
+        resolve,
+        reject,
+        isSettled: false,
+      };
       if (signal !== undefined) {
-        waiting.forget = onceAborted(signal, () => {
-          this.#giveUp(waiting, new StoreError("CANCELLED", { cause: signal.reason }));
+        waiting.unsubscribe = onceAborted(signal, () => {
+          this.#reject(waiting, new StoreError("CANCELLED", { cause: signal.reason }));
           this.#sendNext();
         });
       }
       this.#waitingCalls += 1;
       this.#waitingBytes += size;
       this.#queue.push(waiting);
-      if (this.#fresh.length === 0) this.#clock.defer(() => this.#begin());
-      this.#fresh.push(waiting);
+      if (this.#newlyQueued.length === 0) this.#clock.defer(() => this.#startTimeouts());
+      this.#newlyQueued.push(waiting);
     });
   }
 
@@ -106,44 +114,44 @@ export class Admission {
   leave(size: number): void {
     this.#calls -= 1;
     this.#bytes -= size;
-    this.#refusal = undefined;
+    this.#rejection = undefined;
     if (this.#queue.length > 0) this.#sendNext();
   }
 
   close(message: string): void {
     for (const waiting of this.#queue) {
-      if (!waiting.isOver) this.#giveUp(waiting, new StoreError("CANCELLED", { message }));
+      if (!waiting.isSettled) this.#reject(waiting, new StoreError("CANCELLED", { message }));
     }
     this.#sendNext();
   }
 
-  #begin(): void {
+  #startTimeouts(): void {
     const now = this.#clock.now();
-    for (const waiting of this.#fresh) {
-      waiting.deadline += now - waiting.begunAt;
-      if (!waiting.isOver) this.#deadlines.arm(waiting.deadline);
+    for (const waiting of this.#newlyQueued) {
+      waiting.deadline += now - waiting.queuedAt;
+      if (!waiting.isSettled) this.#deadlines.arm(waiting.deadline);
     }
-    this.#fresh = [];
+    this.#newlyQueued = [];
   }
 
   #sendNext(): void {
     for (; this.#head < this.#queue.length; this.#head++) {
       const waiting = this.#queue[this.#head]!;
-      if (waiting.isOver) continue;
-      if (!this.#hasRoom(waiting.size)) break;
+      if (waiting.isSettled) continue;
+      if (!this.#hasCapacity(waiting.size)) break;
       this.#calls += 1;
       this.#bytes += waiting.size;
-      this.#forget(waiting);
+      this.#dequeue(waiting);
       waiting.resolve(waiting.deadline);
     }
     if (this.#queue.length <= 2 * this.#waitingCalls) return;
-    this.#queue = this.#queue.filter(({ isOver }) => !isOver);
+    this.#queue = this.#queue.filter(({ isSettled: isOver }) => !isOver);
     this.#head = 0;
     if (this.#waitingCalls === 0) this.#deadlines.stop();
   }
 
   /** A call that exceeds the byte limit is sent alone. */
-  #hasRoom(size: number): boolean {
+  #hasCapacity(size: number): boolean {
     const { calls, bytes } = this.#limits;
     return this.#calls === 0 || (this.#calls < calls && this.#bytes + size <= bytes);
   }
@@ -152,28 +160,28 @@ export class Admission {
     let next = Infinity;
     let error: StoreError | undefined;
     for (const waiting of this.#queue) {
-      if (waiting.isOver) continue;
-      if (waiting.deadline <= now) this.#giveUp(waiting, (error ??= new StoreError("DEADLINE_EXCEEDED")));
+      if (waiting.isSettled) continue;
+      if (waiting.deadline <= now) this.#reject(waiting, (error ??= new StoreError("DEADLINE_EXCEEDED")));
       else next = Math.min(next, waiting.deadline);
     }
     this.#sendNext();
     return this.#waitingCalls === 0 ? Infinity : Math.max(next, this.#clock.now() + EXPIRE_EVERY_MS);
   }
 
-  #giveUp(waiting: QueuedCall, error: StoreError): void {
-    this.#forget(waiting);
+  #reject(waiting: QueuedCall, error: StoreError): void {
+    this.#dequeue(waiting);
     waiting.reject(error);
   }
 
-  #forget(waiting: QueuedCall): void {
-    waiting.isOver = true;
+  #dequeue(waiting: QueuedCall): void {
+    waiting.isSettled = true;
     this.#waitingCalls -= 1;
     this.#waitingBytes -= waiting.size;
-    waiting.forget?.();
+    waiting.unsubscribe?.();
   }
 }
 
-function refusal(error: StoreError): Refusal {
+function rejection(error: StoreError): Rejection {
   const promise = Promise.reject(error);
   promise.catch(() => {}); // If no caller awaits this shared promise, its rejection must not crash the application.
   return { error, promise };

@@ -1,10 +1,10 @@
 import { printable } from "../base/printable.ts";
-import { check, object, oneOf, type Shape } from "../base/validate.ts";
+import { check, object, oneOf, type Schema } from "../base/validate.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { AlarmRequest, AlarmType } from "../protocol/requests.ts";
 import type { Alarm, AlarmResult, Response } from "../protocol/responses.ts";
 import { CALL_OPTIONS, type RequestOptions } from "./kv.ts";
-import { memberShape } from "./members.ts";
+import { memberSchema } from "./members.ts";
 
 /** The alarms that a call listed, raised or disarmed. */
 export interface AlarmResponse {
@@ -12,8 +12,8 @@ export interface AlarmResponse {
   readonly alarms: readonly Alarm[];
 }
 
-const ALARM: Shape<Alarm> = object(
-  { member: memberShape, alarm: oneOf<AlarmType>({ nospace: true, corrupt: true }) },
+const ALARM: Schema<Alarm> = object(
+  { member: memberSchema, alarm: oneOf<AlarmType>({ nospace: true, corrupt: true }) },
   "member",
   "alarm",
 );
@@ -37,7 +37,7 @@ export class Alarms {
   /** Lists the active alarms. Linearizable. */
   async list(options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
-    return this.#ask({ kind: "alarm", action: "get" }, options);
+    return this.#request({ kind: "alarm", action: "get" }, options);
   }
 
   /**
@@ -47,7 +47,7 @@ export class Alarms {
   async activate(alarm: Alarm, options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
     check(ALARM, alarm, "alarm");
-    return this.#ask({ kind: "alarm", action: "activate", ...pick(alarm) }, options);
+    return this.#request({ kind: "alarm", action: "activate", ...pick(alarm) }, options);
   }
 
   /**
@@ -61,19 +61,19 @@ export class Alarms {
   async disarm(alarm?: Alarm | undefined, options: RequestOptions = {}): Promise<AlarmResponse> {
     check(CALL_OPTIONS, options);
     if (alarm !== undefined) check(ALARM, alarm, "alarm");
-    if (alarm !== undefined) return this.#ask({ kind: "alarm", action: "deactivate", ...pick(alarm) }, options);
-    const standing = await this.list(options);
-    let { header } = standing;
-    const released: Alarm[] = [];
-    for (const each of standing.alarms) {
-      const answer = await this.#ask({ kind: "alarm", action: "deactivate", ...pick(each) }, options);
-      header = answer.header;
-      released.push(...answer.alarms);
+    if (alarm !== undefined) return this.#request({ kind: "alarm", action: "deactivate", ...pick(alarm) }, options);
+    const active = await this.list(options);
+    let { header } = active;
+    const disarmed: Alarm[] = [];
+    for (const each of active.alarms) {
+      const response = await this.#request({ kind: "alarm", action: "deactivate", ...pick(each) }, options);
+      header = response.header;
+      disarmed.push(...response.alarms);
     }
-    return { header, alarms: released };
+    return { header, alarms: disarmed };
   }
 
-  async #ask(request: AlarmRequest, options: RequestOptions): Promise<AlarmResponse> {
+  async #request(request: AlarmRequest, options: RequestOptions): Promise<AlarmResponse> {
     const { header, result } = await this.#send(request, options);
     return { header, alarms: result.alarms.map(printable) };
   }

@@ -2,15 +2,15 @@
 import { onceAborted } from "../base/abort.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
-import { badConfig, FAILURES, forCaller, StoreError } from "../base/errors.ts";
+import { badConfig, ERRORS, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, count, flag, integer, isObject, object, type Shape, shape, text } from "../base/validate.ts";
-import { type MemberStats, named } from "../health/stats.ts";
+import { check, count, flag, integer, isObject, object, type Schema, schema, text } from "../base/validate.ts";
+import { decodeMemberStats, type MemberStats } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { type Channel, CLOSED } from "../protocol/channel.ts";
-import { ownRequest } from "../protocol/codec.ts";
+import { cloneRequest } from "../protocol/codec.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
@@ -18,18 +18,18 @@ import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from
 import { Admission, type AdmissionLimits } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
-import { closedError, type Dial, Endpoints, mayReconnect, mustLogInLater, textOf } from "./endpoints.ts";
+import { closedError, type Dial, Endpoints, isRetryableAuthError, mayReconnect, textOf } from "./endpoints.ts";
 import { type ClientObserver, type RequestTrace, SLOW_MS, withLog } from "./events.ts";
 import { type ClientOperation, Registrations } from "./exactly-once.ts";
 import { type ClientHost, Keys, type Priority } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
 import { rejectYielding } from "./loops.ts";
-import { Members, memberShape } from "./members.ts";
+import { Members, memberSchema } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { OpenSessions } from "./open-sessions.ts";
-import { endOf, isMemberTrouble, isRefusedHere, mayRetry, nextStep, pauseMs } from "./retry.ts";
+import { backoffMs, finalError, isWrongMember, mayRetry, nextStep, shouldFailOver } from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
@@ -64,19 +64,19 @@ const TIMEOUT_MS = 5_000;
 const DIAL_TIMEOUT_MS = 2_000;
 /** The timeout for each chunk of a snapshot. The member must flush its state to disk before the first chunk. */
 const SNAPSHOT_PART_MS = 30_000;
-const COMPACT_OPTIONS: Shape<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
-const HASH_OPTIONS: Shape<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
-const STATS_OPTIONS: Shape<NonNullable<Parameters<Client["stats"]>[0]>> = object({ ...CALL, pastMs: count });
-const REQUEST: Shape<Request> = shape(
+const COMPACT_OPTIONS: Schema<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
+const HASH_OPTIONS: Schema<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
+const STATS_OPTIONS: Schema<NonNullable<Parameters<Client["stats"]>[0]>> = object({ ...CALL, pastMs: count });
+const REQUEST: Schema<Request> = schema(
   "an object with a kind",
   (value) => isObject(value) && typeof value.kind === "string",
 );
 /** If members are at their connection limit, a call fails after this time. Further retries would only add load. */
-const FULL_MS = 2_000;
+const CONNECTION_LIMIT_RETRY_MS = 2_000;
 /** The fraction of the default call timeout that a registration may take. */
 const REGISTRATION_SHARE = 0.8;
 /** A probe: every member serves this read locally, but a removed member rejects it. */
-const ANY_KEY: RangeRequest = { kind: "range", key: new Uint8Array(1), serializable: true };
+const PROBE_READ: RangeRequest = { kind: "range", key: new Uint8Array(1), serializable: true };
 /** The maximum number of calls that wait for a connection or for a retry. */
 const WAITING_MAX = 1 << 16;
 /** The maximum total size of their requests, in bytes. */
@@ -180,21 +180,21 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     }
     const route = new Endpoints({ ...options, dialTimeoutMs, preferLeader });
     const client = new Client(route, options);
-    route.isUsed = () => client.#metrics.hasAnswers || client.#watches.size > 0;
+    route.isUsed = () => client.#metrics.hasResponses || client.#watches.size > 0;
     return client;
   }
 
   /** @internal */
-  protected override answerNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
+  protected override handleNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
     if (request.serializable !== true || this.#closed) return undefined;
     const channel = this.#route.current;
-    if (channel?.answerNow === undefined) return undefined;
-    this.#begin(options);
-    return channel.answerNow(request);
+    if (channel?.handleNow === undefined) return undefined;
+    this.#startCall(options);
+    return channel.handleNow(request);
   }
 
   /** @internal */
-  protected override follow(key: string | Uint8Array, options: WatchOptions, prefix?: Uint8Array): Watch {
+  protected override openWatch(key: string | Uint8Array, options: WatchOptions, prefix?: Uint8Array): Watch {
     if (this.#closed) throw closedError();
     const watch: Watch = new Watch(
       {
@@ -237,7 +237,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   async moveLeader(target: MemberId, options: RequestOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
-    check(memberShape, target, "target");
+    check(memberSchema, target, "target");
     await this.send({ kind: "moveLeader", target }, options);
   }
 
@@ -247,7 +247,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   async status(endpoint: string, options: RequestOptions = {}): Promise<StatusResponse> {
     check(CALL_OPTIONS, options);
-    const { header, result } = await this.#ask(endpoint, { kind: "status" }, options);
+    const { header, result } = await this.#requestFrom(endpoint, { kind: "status" }, options);
     return printable({ header, ...result });
   }
 
@@ -263,7 +263,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   async stats(options: RequestOptions & { readonly pastMs?: number | undefined } = {}): Promise<StatsResponse> {
     check(STATS_OPTIONS, options);
     const { header, result } = await this.send({ kind: "stats", pastMs: options.pastMs }, options);
-    return { header, members: named(result).map(printable) };
+    return { header, members: decodeMemberStats(result).map(printable) };
   }
 
   /**
@@ -276,7 +276,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions & { readonly revision?: number | undefined } = {},
   ): Promise<HashKvResponse> {
     check(HASH_OPTIONS, options);
-    const { header, result } = await this.#ask(endpoint, { kind: "hashKv", revision: options.revision }, options);
+    const { header, result } = await this.#requestFrom(
+      endpoint,
+      { kind: "hashKv", revision: options.revision },
+      options,
+    );
     return { header, ...result };
   }
 
@@ -297,21 +301,21 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return new SnapshotStream({
       open: async () => {
         const request = { kind: "snapshot" } as const;
-        const deadline = this.#begin(call) + connectMs;
+        const deadline = this.#startCall(call) + connectMs;
         for (let attempts = 1; ; attempts++) {
           const channel =
             endpoint === undefined
-              ? (this.#route.current ?? (await this.#connected(request, deadline, signal, undefined)))
-              : await this.#connected(request, deadline, signal, undefined, endpoint);
+              ? (this.#route.current ?? (await this.#connect(request, deadline, signal, undefined)))
+              : await this.#connect(request, deadline, signal, undefined, endpoint);
           try {
             // A removed member still serves its state, which may be the last copy, to callers that name its endpoint.
             // For other callers, probe with a read first, which a removed member rejects.
-            if (endpoint === undefined) await channel.call(ANY_KEY, call);
+            if (endpoint === undefined) await channel.call(PROBE_READ, call);
             return [channel, await channel.call(request, call)];
           } catch (error) {
-            if (isMemberTrouble(error)) this.#route.failed(channel);
+            if (shouldFailOver(error)) this.#route.failed(channel);
             // Try each member at most once. An error after the first chunk fails the snapshot.
-            if (endpoint !== undefined || this.#closed || !isMemberTrouble(error) || attempts >= this.#route.size) {
+            if (endpoint !== undefined || this.#closed || !shouldFailOver(error) || attempts >= this.#route.size) {
               throw error;
             }
           }
@@ -335,7 +339,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       {
         host: this.host,
         request: (request, options, priority) => this.#sendCopy(request, options, priority),
-        watch: (key, options, below) => this.follow(key, options, below),
+        watch: (key, options, below) => this.openWatch(key, options, below),
         leases: (send) => this.#leases(send),
       },
       prefix,
@@ -346,7 +350,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return new Leases({
       clock: this.#clock,
       send,
-      pause: (ms, signal) => this.#pause({ kind: "leaseList" }, ms, this.#clock.now() + 2 * ms + 1, signal),
+      pause: (ms, signal) => this.#backoff({ kind: "leaseList" }, ms, this.#clock.now() + 2 * ms + 1, signal),
     });
   }
 
@@ -370,7 +374,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    return this.send(ownRequest(request), options, priority);
+    return this.send(cloneRequest(request), options, priority);
   }
 
   /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */
@@ -380,37 +384,37 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
-    const begunAt = this.#begin(options);
+    const startedAt = this.#startCall(options);
     const tracer = this.#listener?.tracer;
-    if (tracer?.isActive !== true) return this.#admit(request, begunAt, options, priority, undefined);
+    if (tracer?.isActive !== true) return this.#admit(request, startedAt, options, priority, undefined);
     const trace = traceOf(request);
-    return tracer.trace(trace, () => this.#admit(request, begunAt, options, priority, trace));
+    return tracer.trace(trace, () => this.#admit(request, startedAt, options, priority, trace));
   }
 
   /** Sends the request as soon as the limit of requests in flight allows it. */
   #admit<Q extends Request>(
     request: Q,
-    begunAt: number,
+    startedAt: number,
     { signal, timeoutMs = this.#timeoutMs }: RequestOptions,
     priority: Priority | undefined,
     trace: RequestTrace | undefined,
   ): Promise<Response<ResultOf<Q>>> {
-    const deadline = begunAt + timeoutMs;
+    const deadline = startedAt + timeoutMs;
     const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
     const { kind } = request;
     const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
     const admission = priority === "urgent" ? undefined : queue;
     const entered = admission?.enter(sizeOf(request)) ?? true;
-    if (entered === true) return this.#request(request, begunAt, deadline, signal, registrations, admission, trace);
+    if (entered === true) return this.#request(request, startedAt, deadline, signal, registrations, admission, trace);
     if (entered !== false) {
-      this.#failed(request, 0, 0, entered.error);
+      this.#recordFailure(request, 0, 0, entered.error);
       return entered.promise;
     }
     return admission!.wait(sizeOf(request), deadline, signal).then(
-      (until) => this.#request(request, begunAt, until, signal, registrations, admission, trace),
+      (until) => this.#request(request, startedAt, until, signal, registrations, admission, trace),
       (error) => {
         const end = forCaller(error);
-        this.#failed(request, this.#clock.now() - begunAt, 0, end);
+        this.#recordFailure(request, this.#clock.now() - startedAt, 0, end);
         throw end;
       },
     );
@@ -423,7 +427,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   async #request<Q extends Request>(
     request: Q,
-    begunAt: number,
+    startedAt: number,
     deadline: number,
     signal: AbortSignal | undefined,
     registrations?: Registrations | undefined,
@@ -433,86 +437,86 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     let operation: ClientOperation | undefined;
     let wasUnknown = false;
     let last: unknown;
-    let refusedBy: Set<Channel> | undefined;
+    let rejectedBy: Set<Channel> | undefined;
     let attempts = 1;
     try {
       for (; ; attempts++) {
         if (registrations !== undefined && !registrations.areUnsupported) {
-          operation ??= registrations.take() ?? (await this.#registered(registrations, request, deadline, signal));
+          operation ??= registrations.take() ?? (await this.#nextOperation(registrations, request, deadline, signal));
         }
-        if (ruleOf(request, "asksLeader")) this.#route.turnToLeader();
-        const channel = this.#route.current ?? (await this.#connected(request, deadline, signal, last));
+        if (ruleOf(request, "needsLeader")) this.#route.switchToLeader();
+        const channel = this.#route.current ?? (await this.#connect(request, deadline, signal, last));
         if (trace !== undefined) Object.assign(trace, { endpoint: this.#route.endpointOf(channel), attempts });
         try {
           const timeoutMs = Math.max(1, deadline - this.#clock.now());
           const response = await channel.call(request, { timeoutMs, signal, operation });
-          const ms = this.#clock.now() - begunAt;
-          this.#metrics.answered(request, ms, response.result);
-          if (ms >= SLOW_MS) this.#listener?.tell({ kind: "call", request: request.kind, ms, attempts });
+          const ms = this.#clock.now() - startedAt;
+          this.#metrics.succeeded(request, ms, response.result);
+          if (ms >= SLOW_MS) this.#listener?.notify({ kind: "call", request: request.kind, ms, attempts });
           return response;
         } catch (error) {
           const { size } = this.#route;
-          if (isMemberTrouble(error)) this.#route.failed(channel);
-          if (isRefusedHere(error)) refusedBy = (refusedBy ?? new Set()).add(channel);
+          if (shouldFailOver(error)) this.#route.failed(channel);
+          if (isWrongMember(error)) rejectedBy = (rejectedBy ?? new Set()).add(channel);
           wasUnknown ||= operation !== undefined && StoreError.is(error) && error.outcome === "unknown";
-          const refusals = refusedBy?.size ?? 0;
+          const rejections = rejectedBy?.size ?? 0;
           let step: ReturnType<typeof nextStep> = "end";
-          if (operation !== undefined) step = nextStep(error, refusals, size, wasUnknown);
-          else if (mayRetry(request, error, refusals, size)) step = "again";
+          if (operation !== undefined) step = nextStep(error, rejections, size, wasUnknown);
+          else if (mayRetry(request, error, rejections, size)) step = "again";
           if (this.#closed) step = "end";
-          if (step === "end" && (await this.#another(request, error, deadline, signal))) {
-            refusedBy = undefined;
+          if (step === "end" && (await this.#findAnotherMember(request, error, deadline, signal))) {
+            rejectedBy = undefined;
             step = "again";
           }
           if (StoreError.is(error, "CLIENT_EXPIRED") && operation !== undefined)
             operation.registration.isExpired = true;
           if (step === "end") throw error;
           if (step === "anew") {
-            operation?.registration.ended(operation);
+            operation?.registration.complete(operation);
             operation = undefined;
           }
-          const pause = pauseMs(attempts, size, this.#random.next());
+          const pause = backoffMs(attempts, size, this.#random.next());
           // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
           if (this.#clock.now() + pause >= deadline) throw error;
-          if (pause > 0) await this.#pause(request, pause, deadline, signal);
+          if (pause > 0) await this.#backoff(request, pause, deadline, signal);
           last = error;
-          this.#listener?.tell({ kind: "retry", request: request.kind, attempts, error });
+          this.#listener?.notify({ kind: "retry", request: request.kind, attempts, error });
         }
       }
     } catch (error) {
-      const end = forCaller(endOf(error, wasUnknown));
-      this.#failed(request, this.#clock.now() - begunAt, attempts, end);
+      const end = forCaller(finalError(error, wasUnknown));
+      this.#recordFailure(request, this.#clock.now() - startedAt, attempts, end);
       throw end;
     } finally {
-      operation?.registration.ended(operation);
+      operation?.registration.complete(operation);
       admission?.leave(sizeOf(request));
     }
   }
 
-  #failed({ kind }: Request, ms: number, attempts: number, error: unknown): void {
+  #recordFailure({ kind }: Request, ms: number, attempts: number, error: unknown): void {
     this.#metrics.failed(kind, ms, error);
-    this.#listener?.tell({ kind: "call", request: kind, ms, attempts, error });
+    this.#listener?.notify({ kind: "call", request: kind, ms, attempts, error });
   }
 
   /**
    * If the connected members cannot serve the request, redials to find others behind the same endpoints. Resolves with
    * true if it finds one.
    */
-  async #another(
+  async #findAnotherMember(
     request: Request,
     error: unknown,
     deadline: number,
     signal: AbortSignal | undefined,
   ): Promise<boolean> {
-    if (this.#closed || !isRefusedHere(error)) return false;
-    return this.#within(request, this.#route.findAnother(), deadline, signal, error);
+    if (this.#closed || !isWrongMember(error)) return false;
+    return this.#waitWithDeadline(request, this.#route.findAnother(), deadline, signal, error);
   }
 
   /**
    * Returns a sequence number for a write. If all registrations are full, the client registers again, once for all
    * waiting calls. Returns undefined if the cluster is an etcd, which has no client sessions.
    */
-  async #registered(
+  async #nextOperation(
     registrations: Registrations,
     request: Request,
     deadline: number,
@@ -522,7 +526,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     for (let attempts = 1; ; attempts++) {
       const operation = registrations.take();
       if (operation !== undefined || registrations.areUnsupported) return operation;
-      if (!registrations.hasRoom) throw new StoreError("TOO_MANY_REQUESTS");
+      if (!registrations.hasCapacity) throw new StoreError("TOO_MANY_REQUESTS");
       const register = async (): Promise<number> => {
         const now = this.#clock.now();
         // The registration times out before the calls that wait for it, so that their errors can report the cause.
@@ -531,16 +535,16 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         return result.clientId;
       };
       try {
-        await this.#within(request, registrations.more(register), deadline, signal, last);
+        await this.#waitWithDeadline(request, registrations.add(register), deadline, signal, last);
       } catch (error) {
         last = error;
         // Retry: this call may still have time left after the registration has timed out.
         const isFull = StoreError.is(error, "TOO_MANY_CONNECTIONS");
-        const mayHelp = (mayReconnect(error) && !isFull) || mayRetry({ kind: "register" }, error, 0, 0);
-        if (this.#closed || signal?.aborted === true || !mayHelp) throw error;
-        const pause = pauseMs(attempts, 1, this.#random.next());
+        const isRetryable = (mayReconnect(error) && !isFull) || mayRetry({ kind: "register" }, error, 0, 0);
+        if (this.#closed || signal?.aborted === true || !isRetryable) throw error;
+        const pause = backoffMs(attempts, 1, this.#random.next());
         if (this.#clock.now() + pause >= deadline) throw error;
-        await this.#pause(request, pause, deadline, signal);
+        await this.#backoff(request, pause, deadline, signal);
       }
     }
   }
@@ -584,15 +588,19 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /** Sends the request to this member only, without failover. Use it only for read-only requests. */
-  async #ask<Q extends Request>(endpoint: string, request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
+  async #requestFrom<Q extends Request>(
+    endpoint: string,
+    request: Q,
+    options: RequestOptions,
+  ): Promise<Response<ResultOf<Q>>> {
     check(text, endpoint, "endpoint");
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const { signal, timeoutMs = this.#timeoutMs } = options;
-    const deadline = this.#begin(options) + timeoutMs;
+    const deadline = this.#startCall(options) + timeoutMs;
     const trace = traceOf(request);
     const send = async (): Promise<Response<ResultOf<Q>>> => {
       for (let attempts = 1; ; attempts++) {
-        const channel = await this.#connected(request, deadline, signal, undefined, endpoint);
+        const channel = await this.#connect(request, deadline, signal, undefined, endpoint);
         Object.assign(trace, { endpoint: this.host.isInProcess ? undefined : endpoint, attempts });
         try {
           return await channel.call(request, { timeoutMs: Math.max(1, deadline - this.#clock.now()), signal });
@@ -607,7 +615,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */
-  #begin({ signal }: RequestOptions): number {
+  #startCall({ signal }: RequestOptions): number {
     if (this.#closed) throw closedError();
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     return this.#clock.now();
@@ -620,30 +628,32 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * With an `endpoint`, connects only to that member, because the caller wants to know whether it is up. It then
    * retries only if the member cannot authenticate the user yet.
    */
-  async #connected(
+  async #connect(
     request: Request,
     deadline: number,
     signal: AbortSignal | undefined,
     last: unknown,
     endpoint?: string,
   ): Promise<Channel> {
-    const begunAt = this.#clock.now();
+    const startedAt = this.#clock.now();
     let cause = last;
     for (let rounds = 1; ; rounds++) {
       try {
         const connecting = endpoint === undefined ? this.#route.connect() : this.#route.connectTo(endpoint);
-        return await this.#within(request, connecting, deadline, signal, cause);
+        return await this.#waitWithDeadline(request, connecting, deadline, signal, cause);
       } catch (error) {
         if (this.#closed || !mayReconnect(error)) throw error;
-        if (!saysMore(cause) || saysMore(error)) cause = error;
-        const isFull = StoreError.is(cause, "TOO_MANY_CONNECTIONS") && this.#clock.now() - begunAt >= FULL_MS;
-        if (isFull || (endpoint !== undefined && !mustLogInLater(error))) throw unreachable(isFull ? cause : error);
-        await this.#pause(request, pauseMs(rounds, 1, this.#random.next()), deadline, signal, cause);
+        if (!isInformative(cause) || isInformative(error)) cause = error;
+        const isFull =
+          StoreError.is(cause, "TOO_MANY_CONNECTIONS") && this.#clock.now() - startedAt >= CONNECTION_LIMIT_RETRY_MS;
+        if (isFull || (endpoint !== undefined && !isRetryableAuthError(error)))
+          throw unreachableError(isFull ? cause : error);
+        await this.#backoff(request, backoffMs(rounds, 1, this.#random.next()), deadline, signal, cause);
       }
     }
   }
 
-  async #pause(
+  async #backoff(
     request: Request,
     ms: number,
     deadline: number,
@@ -653,7 +663,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const over = deferred<void>();
     const timer = this.#clock.after(ms, over.resolve);
     try {
-      await this.#within(request, over.promise, deadline, signal, cause);
+      await this.#waitWithDeadline(request, over.promise, deadline, signal, cause);
     } finally {
       timer.cancel();
     }
@@ -663,7 +673,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * Waits for a connection or a backoff, at most until the call's deadline. No attempt is in flight, so an error has
    * the outcome "rejected".
    */
-  #within<T>(
+  #waitWithDeadline<T>(
     request: Request,
     promise: Promise<T>,
     deadline: number,
@@ -679,22 +689,22 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       }
       this.#waitingCalls += 1;
       this.#waitingBytes += size;
-      let forget = (): void => {};
+      let unsubscribe = (): void => {};
       const done = (): void => {
         if (!this.#waits.delete(end)) return;
         this.#waitingCalls -= 1;
         this.#waitingBytes -= size;
         timer.cancel();
-        forget();
+        unsubscribe();
       };
       const end = (error: StoreError): void => {
         done();
         reject(error);
       };
-      const timer = this.#clock.after(Math.max(0, deadline - this.#clock.now()), () => end(late(cause)));
+      const timer = this.#clock.after(Math.max(0, deadline - this.#clock.now()), () => end(deadlineError(cause)));
       this.#waits.add(end);
       // The signal may have aborted since the last attempt.
-      forget = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
+      unsubscribe = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
       promise.then(
         (value) => {
           done();
@@ -713,15 +723,15 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
  * Whether the error reports a member at its connection limit, or missing members. Later errors may be less informative:
  * an overloaded member closes connections without a reason.
  */
-function saysMore(error: unknown): boolean {
+function isInformative(error: unknown): boolean {
   return StoreError.is(error) && (error.code === "TOO_MANY_CONNECTIONS" || "missingMembers" in error.details);
 }
 
 /**
  * The error for an exceeded deadline. It reports the cause if no member was reachable, or if too few members are up.
  */
-function late(cause: unknown): StoreError {
-  if (StoreError.is(cause) && mayReconnect(cause) && !mustLogInLater(cause)) return unreachable(cause);
+function deadlineError(cause: unknown): StoreError {
+  if (StoreError.is(cause) && mayReconnect(cause) && !isRetryableAuthError(cause)) return unreachableError(cause);
   const { code, message } = new StoreError("DEADLINE_EXCEEDED");
   if (!StoreError.is(cause) || !("missingMembers" in cause.details)) return new StoreError(code, { cause });
   const { details } = cause;
@@ -733,8 +743,8 @@ function late(cause: unknown): StoreError {
 }
 
 /** No member was reachable, so the request was not sent. */
-function unreachable(error: unknown): StoreError {
-  const { message } = FAILURES.UNAVAILABLE;
+function unreachableError(error: unknown): StoreError {
+  const { message } = ERRORS.UNAVAILABLE;
   const isSaid = StoreError.is(error) && error.message.startsWith(`${message}:`);
   if (isSaid || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
   return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });

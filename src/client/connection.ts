@@ -1,6 +1,6 @@
 /** The options of `connect` that all runtimes share. */
 import { badConfig } from "../base/errors.ts";
-import { aboveZero, type Fields, flag, having, type Shape, shape, text } from "../base/validate.ts";
+import { aboveZero, type Fields, flag, type Schema, schema, text, withMethods } from "../base/validate.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { Credentials, SecretSource } from "../protocol/identity.ts";
 import type { ChannelOptions } from "../transport/client-channel.ts";
@@ -71,12 +71,12 @@ export interface ConnectionOptions {
   readonly token?: string | (() => string | Promise<string>) | undefined;
 }
 
-export const ENDPOINTS: Shape<string | readonly string[]> = shape(
+export const ENDPOINTS: Schema<string | readonly string[]> = schema(
   "an address or a list of addresses",
   (value) => typeof value === "string" || (Array.isArray(value) && value.every((each) => typeof each === "string")),
 );
 
-const secret: Shape<string | (() => string | Promise<string>)> = shape(
+const secret: Schema<string | (() => string | Promise<string>)> = schema(
   "text or a function",
   (value) => typeof value === "string" || typeof value === "function",
 );
@@ -91,7 +91,7 @@ export const CONNECTION: Fields<ConnectionOptions> = {
   maxReceiveBytes: aboveZero,
   exactlyOnce: flag,
   preferLeader: flag,
-  log: having<Logger>("a logger", "debug", "info", "warn", "error"),
+  log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   username: text,
   password: secret,
   token: secret,

@@ -7,10 +7,10 @@ import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { type Channel, CLOSED, type LeaderChange } from "../protocol/channel.ts";
-import { isLoginOver } from "../protocol/identity.ts";
+import { mustReauthenticate } from "../protocol/identity.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 import type { ClientObserver } from "./events.ts";
-import { SAME_MAX, Search } from "./redial.ts";
+import { MAX_SAME_MEMBER_DIALS, Redialer } from "./redial.ts";
 import type { Route } from "./route.ts";
 
 /** Opens a channel to one endpoint. Rejects with `StoreError`. */
@@ -23,14 +23,14 @@ export interface EndpointsOptions {
   readonly dial: Dial;
   readonly dialTimeoutMs: number;
   readonly listener?: ClientObserver | undefined;
-  /** If false, `Endpoints.turnToLeader` does nothing. */
+  /** If false, `Endpoints.switchToLeader` does nothing. */
   readonly preferLeader: boolean;
 }
 
 /** If an endpoint has not responded after this time, the next one is dialed in parallel. */
-const NEXT_AFTER_MS = 150;
+const DIAL_STAGGER_MS = 150;
 /** For this long after a failure, an endpoint is tried only after the others. */
-const REMEMBERED_MS = 10_000;
+const FAILURE_MEMORY_MS = 10_000;
 /**
  * Most elections take less time, so a member without a leader for this long is probably partitioned. If no other
  * endpoint works, the client then redials the same address, up to `LEADERLESS_TRIES` times, because another member may
@@ -42,31 +42,31 @@ const LEADERLESS_TRIES = 3;
  * The minimum delay before redialing a member that cannot authenticate the user yet. Thousands of calls may be waiting
  * for authentication, and the member is busy.
  */
-const LOGIN_PAUSE_MS = 250;
+const AUTH_BACKOFF_MS = 250;
 /** How often a connected client refreshes the addresses of the members. */
-const MEMBERS_MS = 60_000;
+const MEMBER_REFRESH_MS = 60_000;
 /** Callers of `status`, `hashKv` and `snapshot` may name other endpoints. The client caches at most this many. */
 const NAMED_MAX = 64;
 
 class Target {
   readonly endpoint: string;
-  readonly search: Search;
+  readonly redialer: Redialer;
   channel: ClientChannel | undefined;
   dialing: Promise<ClientChannel> | undefined;
-  seeking: Promise<boolean> | undefined;
+  redialing: Promise<boolean> | undefined;
   /** The member that last responded at this endpoint. */
   memberId: MemberId | undefined;
   failedAt: number | undefined;
   /** The member's last retryable authentication error. */
-  refusal: { readonly error: unknown; readonly until: number } | undefined;
+  authError: { readonly error: unknown; readonly until: number } | undefined;
   /** Runs while the member behind the channel knows no leader. */
   leaderless: Timer | undefined;
   /** Refreshes the addresses of the members while there is a channel. */
-  asking: Timer | undefined;
+  refreshTimer: Timer | undefined;
 
-  constructor(endpoint: string, { clock, dial, dialTimeoutMs }: EndpointsOptions, over: AbortSignal) {
+  constructor(endpoint: string, { clock, dial, dialTimeoutMs }: EndpointsOptions, closing: AbortSignal) {
     this.endpoint = endpoint;
-    this.search = new Search(clock, () => dial(endpoint, dialTimeoutMs, over));
+    this.redialer = new Redialer(clock, () => dial(endpoint, dialTimeoutMs, closing));
   }
 }
 
@@ -74,10 +74,10 @@ export class Endpoints implements Route {
   readonly #o: EndpointsOptions;
   readonly #ring: Target[];
   /** The client URLs of the members, as of the last refresh. */
-  #told: readonly string[] = [];
+  #advertisedUrls: readonly string[] = [];
   readonly #named = new Map<string, Target>();
   /** Jitter in [0, 1), so that many clients do not choose the same member, or act at the same time. */
-  readonly #chance: number;
+  readonly #jitter: number;
   #at: number;
   current: ClientChannel | undefined;
   /** The latest leader that a member has reported. */
@@ -88,14 +88,14 @@ export class Endpoints implements Route {
   isUsed: () => boolean = () => false;
   #closed = false;
   /** Aborts all connection attempts. */
-  readonly #over = new AbortController();
+  readonly #closing = new AbortController();
 
   constructor(options: EndpointsOptions) {
     this.#o = options;
-    this.#ring = [...new Set(options.endpoints)].map((endpoint) => new Target(endpoint, options, this.#over.signal));
+    this.#ring = [...new Set(options.endpoints)].map((endpoint) => new Target(endpoint, options, this.#closing.signal));
     // Clients with the same endpoint list should not all pick the same member.
-    this.#chance = options.random.next();
-    this.#at = Math.floor(this.#chance * this.#ring.length);
+    this.#jitter = options.random.next();
+    this.#at = Math.floor(this.#jitter * this.#ring.length);
   }
 
   get size(): number {
@@ -106,11 +106,11 @@ export class Endpoints implements Route {
     return this.#ring.find((target) => target.channel === channel)?.endpoint;
   }
 
-  turnToLeader(): void {
+  switchToLeader(): void {
     const leader = this.leader?.member;
     if (!this.#o.preferLeader || leader === undefined) return;
     if (this.current === undefined || this.current.memberId === leader) return;
-    const usable = this.#ring.filter((target) => !this.#failedLately(target));
+    const usable = this.#ring.filter((target) => !this.#failedRecently(target));
     const found = usable.find(({ channel }) => channel?.memberId === leader);
     if (found !== undefined) {
       this.current = found.channel;
@@ -154,12 +154,12 @@ export class Endpoints implements Route {
       if (this.#named.size < NAMED_MAX) break;
       if (old.dialing !== undefined) continue;
       const { channel } = old;
-      // The client closes this connection itself, so `#gone` must not report it as lost.
+      // The client closes this connection itself, so `#onDisconnected` must not report it as lost.
       old.channel = undefined;
       channel?.retire();
       this.#named.delete(name);
     }
-    const target = new Target(endpoint, this.#o, this.#over.signal);
+    const target = new Target(endpoint, this.#o, this.#closing.signal);
     this.#named.set(endpoint, target);
     return this.#dial(target);
   }
@@ -173,25 +173,25 @@ export class Endpoints implements Route {
   }
 
   async findAnother(): Promise<boolean> {
-    return (await Promise.all(this.#ring.map((target) => this.#seek(target, SAME_MAX)))).includes(true);
+    return (await Promise.all(this.#ring.map((target) => this.#redial(target, MAX_SAME_MEMBER_DIALS)))).includes(true);
   }
 
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#over.abort();
+    this.#closing.abort();
     this.current = undefined;
     this.leader = undefined;
     for (const target of [...this.#ring, ...this.#named.values()]) {
       target.channel?.close();
       target.channel = undefined;
       target.leaderless?.cancel();
-      target.asking?.cancel();
-      target.search.stop();
+      target.refreshTimer?.cancel();
+      target.redialer.stop();
     }
   }
 
-  #heard(change: LeaderChange, target: Target): void {
+  #onLeaderChange(change: LeaderChange, target: Target): void {
     const known = this.leader;
     if (known !== undefined && change.term < known.term) return;
     if (known !== undefined && change.term === known.term) {
@@ -204,7 +204,7 @@ export class Endpoints implements Route {
     }
     this.leader = change;
     const leader = change.member === undefined ? undefined : formatId(change.member);
-    if (change.member !== known?.member) this.#o.listener?.tell({ kind: "leader", leader });
+    if (change.member !== known?.member) this.#o.listener?.notify({ kind: "leader", leader });
   }
 
   #connectAny(): Promise<[Target, ClientChannel]> {
@@ -212,16 +212,16 @@ export class Endpoints implements Route {
     const reasons: unknown[] = [];
     return new Promise((resolve, reject) => {
       let next = 0;
-      let underWay = 0;
+      let inFlight = 0;
       let settled = false;
       let slow: Timer | undefined;
       const tryNext = (): void => {
         slow?.cancel();
         const target = order[next++];
         if (target === undefined || settled) return;
-        underWay += 1;
+        inFlight += 1;
         const dialing = target.channel === undefined ? this.#dial(target) : Promise.resolve(target.channel);
-        if (next < order.length) slow = this.#o.clock.after(NEXT_AFTER_MS, tryNext);
+        if (next < order.length) slow = this.#o.clock.after(DIAL_STAGGER_MS, tryNext);
         dialing.then(
           (channel) => {
             // If a second connection opens, it stays open as a standby.
@@ -231,15 +231,15 @@ export class Endpoints implements Route {
             resolve([target, channel]);
           },
           (error) => {
-            underWay -= 1;
+            inFlight -= 1;
             reasons.push(error);
             if (settled) return;
             const isWrong = isWrongPassword(error);
             if (next < order.length && !isWrong) tryNext();
-            else if (underWay === 0 || isWrong) {
+            else if (inFlight === 0 || isWrong) {
               settled = true;
               slow?.cancel();
-              reject(isWrong ? error : noneAnswered(reasons));
+              reject(isWrong ? error : combineDialErrors(reasons));
             }
           },
         );
@@ -255,9 +255,11 @@ export class Endpoints implements Route {
   #connectElsewhere(failure: unknown): Promise<[Target, ClientChannel]> {
     const [scheme = ""] = /^\w+:\/\//.exec(this.#ring[0]!.endpoint) ?? [];
     const known = new Set(this.#ring.map(({ endpoint }) => endpoint));
-    const fresh = this.#told.map((url) => url.replace(/^\w+:\/\//, scheme)).filter((endpoint) => !known.has(endpoint));
+    const fresh = this.#advertisedUrls
+      .map((url) => url.replace(/^\w+:\/\//, scheme))
+      .filter((endpoint) => !known.has(endpoint));
     if (fresh.length === 0 || isWrongPassword(failure)) return Promise.reject(failure);
-    for (const endpoint of fresh) this.#ring.push(new Target(endpoint, this.#o, this.#over.signal));
+    for (const endpoint of fresh) this.#ring.push(new Target(endpoint, this.#o, this.#closing.signal));
     return this.#connectAny();
   }
 
@@ -267,13 +269,13 @@ export class Endpoints implements Route {
   #order(): readonly Target[] {
     const turn = [...this.#ring.slice(this.#at), ...this.#ring.slice(0, this.#at)];
     return [
-      ...turn.filter((target) => !this.#failedLately(target)),
-      ...turn.filter((target) => this.#failedLately(target)).sort((a, b) => a.failedAt! - b.failedAt!),
+      ...turn.filter((target) => !this.#failedRecently(target)),
+      ...turn.filter((target) => this.#failedRecently(target)).sort((a, b) => a.failedAt! - b.failedAt!),
     ];
   }
 
-  #failedLately({ failedAt }: Target): boolean {
-    return failedAt !== undefined && failedAt > this.#o.clock.now() - REMEMBERED_MS;
+  #failedRecently({ failedAt }: Target): boolean {
+    return failedAt !== undefined && failedAt > this.#o.clock.now() - FAILURE_MEMORY_MS;
   }
 
   #dial(target: Target): Promise<ClientChannel> {
@@ -281,9 +283,9 @@ export class Endpoints implements Route {
     if (this.#closed) return Promise.reject(closedError());
     if (target.dialing !== undefined) return target.dialing;
     const { clock, dial, dialTimeoutMs } = this.#o;
-    const { refusal } = target;
+    const { authError: refusal } = target;
     if (refusal !== undefined && clock.now() < refusal.until) return Promise.reject(refusal.error);
-    const dialing = dial(target.endpoint, dialTimeoutMs, this.#over.signal).then(
+    const dialing = dial(target.endpoint, dialTimeoutMs, this.#closing.signal).then(
       (channel) => {
         target.dialing = undefined;
         this.#adopt(target, channel);
@@ -292,7 +294,7 @@ export class Endpoints implements Route {
       (error) => {
         target.dialing = undefined;
         target.failedAt = clock.now();
-        if (mustLogInLater(error)) target.refusal = { error, until: target.failedAt + LOGIN_PAUSE_MS };
+        if (isRetryableAuthError(error)) target.authError = { error, until: target.failedAt + AUTH_BACKOFF_MS };
         throw error;
       },
     );
@@ -305,24 +307,24 @@ export class Endpoints implements Route {
       channel.close();
       throw closedError();
     }
-    this.#check(target, channel);
+    this.#checkCluster(target, channel);
     target.channel = channel;
     target.failedAt = undefined;
     const member = formatId(channel.memberId);
-    this.#o.listener?.tell({ kind: "connected", endpoint: target.endpoint, member });
+    this.#o.listener?.notify({ kind: "connected", endpoint: target.endpoint, member });
     if (this.#ring.includes(target)) this.#listen(target, channel);
-    void channel.closed.then(() => this.#gone(target, channel));
+    void channel.closed.then(() => this.#onDisconnected(target, channel));
   }
 
   /**
    * Redials to find another member behind the same address, for example behind a proxy. Until one is found, calls go to
    * the old member.
    */
-  #seek(target: Target, tries: number): Promise<boolean> {
+  #redial(target: Target, tries: number): Promise<boolean> {
     const { channel } = target;
     if (channel === undefined) return Promise.resolve(false);
-    target.seeking ??= target.search
-      .another(channel, tries)
+    target.redialing ??= target.redialer
+      .findAnother(channel, tries)
       .then((found) => {
         if (found === undefined) return false;
         if (target.channel === channel) {
@@ -336,45 +338,45 @@ export class Endpoints implements Route {
         return true;
       })
       .finally(() => {
-        target.seeking = undefined;
+        target.redialing = undefined;
       });
-    return target.seeking;
+    return target.redialing;
   }
 
   #listen(target: Target, channel: ClientChannel): void {
     target.memberId = channel.memberId;
-    target.asking?.cancel();
-    target.asking = this.#o.clock.every(MEMBERS_MS, () => {
-      if (this.current === channel) void this.#ask(channel);
+    target.refreshTimer?.cancel();
+    target.refreshTimer = this.#o.clock.every(MEMBER_REFRESH_MS, () => {
+      if (this.current === channel) void this.#refreshMembers(channel);
     });
     channel.onLeader = (change) => {
       if (target.channel !== channel) return;
-      this.#heard(change, target);
-      this.#mindLeader(target, channel, change);
+      this.#onLeaderChange(change, target);
+      this.#monitorLeader(target, channel, change);
     };
-    if (channel.leader !== undefined) this.#heard(channel.leader, target);
-    this.#mindLeader(target, channel, channel.leader);
+    if (channel.leader !== undefined) this.#onLeaderChange(channel.leader, target);
+    this.#monitorLeader(target, channel, channel.leader);
   }
 
-  async #ask(channel: ClientChannel): Promise<void> {
+  async #refreshMembers(channel: ClientChannel): Promise<void> {
     const call = { timeoutMs: this.#o.dialTimeoutMs };
-    const answer = await channel.call({ kind: "memberList", linearizable: false }, call).catch(() => undefined);
-    if (answer !== undefined) this.#told = answer.result.members.flatMap(({ clientUrls }) => clientUrls);
+    const response = await channel.call({ kind: "memberList", linearizable: false }, call).catch(() => undefined);
+    if (response !== undefined) this.#advertisedUrls = response.result.members.flatMap(({ clientUrls }) => clientUrls);
   }
 
   /**
    * A member that stays without a leader responds late or never. If no other endpoint works, look for another member
    * behind the same address.
    */
-  #mindLeader(target: Target, channel: ClientChannel, change: LeaderChange | undefined): void {
+  #monitorLeader(target: Target, channel: ClientChannel, change: LeaderChange | undefined): void {
     target.leaderless?.cancel();
     if (change?.member !== undefined) return;
-    target.leaderless = this.#o.clock.after(LEADERLESS_MS * (1 + this.#chance), () => {
+    target.leaderless = this.#o.clock.after(LEADERLESS_MS * (1 + this.#jitter), () => {
       if (target.channel !== channel) return;
-      const isLast = this.#ring.every((each) => each === target || this.#failedLately(each));
+      const isLast = this.#ring.every((each) => each === target || this.#failedRecently(each));
       // This rejects if the new connection leads to another cluster. Then the old connection stays in use.
-      if (isLast) this.#seek(target, LEADERLESS_TRIES).catch(() => {});
-      this.#mindLeader(target, channel, undefined);
+      if (isLast) this.#redial(target, LEADERLESS_TRIES).catch(() => {});
+      this.#monitorLeader(target, channel, undefined);
     });
   }
 
@@ -383,12 +385,12 @@ export class Endpoints implements Route {
    * that it reached. If that cluster fails before its first response, the client may switch to another one: the first
    * member may have been left behind when its cluster was restored.
    */
-  #check(target: Target, channel: ClientChannel): void {
+  #checkCluster(target: Target, channel: ClientChannel): void {
     const { clusterId } = channel;
     if (this.#ring.includes(target)) {
       this.#clusterId ??= clusterId;
       const isServed = this.#ring.some((each) => each.channel !== undefined && each.failedAt === undefined);
-      if (clusterId !== this.#clusterId && !isServed && !this.isUsed()) this.#changeTo(clusterId);
+      if (clusterId !== this.#clusterId && !isServed && !this.isUsed()) this.#switchCluster(clusterId);
     }
     if (this.#clusterId === undefined || clusterId === this.#clusterId) return;
     channel.close();
@@ -399,7 +401,7 @@ export class Endpoints implements Route {
     });
   }
 
-  #changeTo(clusterId: ClusterId): void {
+  #switchCluster(clusterId: ClusterId): void {
     this.#clusterId = clusterId;
     // The terms of two clusters cannot be compared.
     this.leader = undefined;
@@ -407,16 +409,16 @@ export class Endpoints implements Route {
       const { channel } = target;
       target.channel = undefined;
       target.leaderless?.cancel();
-      target.asking?.cancel();
+      target.refreshTimer?.cancel();
       channel?.retire();
     }
   }
 
-  #gone(target: Target, channel: ClientChannel): void {
+  #onDisconnected(target: Target, channel: ClientChannel): void {
     if (target.channel !== channel) return;
-    this.#o.listener?.tell({ kind: "disconnected", endpoint: target.endpoint });
+    this.#o.listener?.notify({ kind: "disconnected", endpoint: target.endpoint });
     target.leaderless?.cancel();
-    target.asking?.cancel();
+    target.refreshTimer?.cancel();
     this.failed(channel);
     target.channel = undefined;
     target.failedAt = this.#o.clock.now();
@@ -424,36 +426,36 @@ export class Endpoints implements Route {
 }
 
 /** The client could not connect, or lost its connection. */
-const UNREACHED: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TOO_MANY_CONNECTIONS"]);
+const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TOO_MANY_CONNECTIONS"]);
 /** The retryable authentication errors. For example, many other users may be authenticating right now. */
-const NO_LOGIN_YET: ReadonlySet<ErrorCode> = new Set([
+const RETRYABLE_AUTH_ERRORS: ReadonlySet<ErrorCode> = new Set([
   ...(["TOO_MANY_REQUESTS", "TIMEOUT", "NO_LEADER", "LEADER_CHANGED", "STOPPED"] as const),
 ]);
 
 /** Whether a member was reached, but cannot authenticate the user yet. */
-export function mustLogInLater(error: unknown): boolean {
-  return StoreError.is(error) && NO_LOGIN_YET.has(error.code);
+export function isRetryableAuthError(error: unknown): boolean {
+  return StoreError.is(error) && RETRYABLE_AUTH_ERRORS.has(error.code);
 }
 
 /** Whether a later connection attempt may succeed. False, for example, if the member has another protocol version. */
 export function mayReconnect(error: unknown): boolean {
-  return !StoreError.is(error) || UNREACHED.has(error.code) || mustLogInLater(error);
+  return !StoreError.is(error) || CONNECTION_ERRORS.has(error.code) || isRetryableAuthError(error);
 }
 
 /** All members would reject the same password. A token is different: another member may accept it. */
 function isWrongPassword(error: unknown): boolean {
-  return StoreError.is(error, "UNAUTHENTICATED") && !isLoginOver(error.message);
+  return StoreError.is(error, "UNAUTHENTICATED") && !mustReauthenticate(error.message);
 }
 
 /**
  * Combines the errors of all endpoints into one. The result is retryable if any of them is, unless most of the
  * endpoints now belong to another cluster.
  */
-function noneAnswered(reasons: readonly unknown[]): unknown {
+function combineDialErrors(reasons: readonly unknown[]): unknown {
   if (reasons.length === 1 || !reasons.some(mayReconnect)) return reasons.at(-1);
   // An authentication error from a reachable member is more informative than the errors of unreachable members.
-  const answer = reasons.find(mustLogInLater);
-  if (answer !== undefined) return answer;
+  const response = reasons.find(isRetryableAuthError);
+  if (response !== undefined) return response;
   // The others may never come back, for example if the cluster now has fewer members.
   const foreign = reasons.filter((reason) => StoreError.is(reason, "CLUSTER_MISMATCH"));
   if (foreign.length * 2 > reasons.length) return foreign[0];

@@ -48,7 +48,7 @@ interface RequestTracer {
 
 export interface ClientObserver {
   readonly tracer?: RequestTracer | undefined;
-  tell(event: ClientEvent): void;
+  notify(event: ClientEvent): void;
 }
 
 /** Calls that take at least this long are logged as slow. */
@@ -59,8 +59,8 @@ export function withLog(log: Logger | undefined, other: ClientObserver | undefin
   if (log === undefined) return other;
   return {
     tracer: other?.tracer,
-    tell(event) {
-      other?.tell(event);
+    notify(event) {
+      other?.notify(event);
       try {
         write(log, event);
       } catch {
@@ -71,8 +71,8 @@ export function withLog(log: Logger | undefined, other: ClientObserver | undefin
 }
 
 function write(log: Logger, event: ClientEvent): void {
-  const { kind, ...told } = event;
-  const fields = "error" in told ? { ...told, error: messageOf(told.error) } : told;
+  const { kind, ...rest } = event;
+  const fields = "error" in rest ? { ...rest, error: messageOf(rest.error) } : rest;
   if (event.kind === "connected") log.info(fields, "quorate: connected to a member");
   else if (event.kind === "disconnected") log.warn(fields, "quorate: a connection to a member was lost");
   else if (event.kind === "retry") log.warn(fields, "quorate: an attempt failed, the call is repeated");

@@ -10,7 +10,7 @@
 import type { OperationId } from "../protocol/channel.ts";
 
 /** The cluster's limit on the window of one registration (state-machine/client-sessions.ts). */
-const OPEN_MAX = 1_024;
+const INFLIGHT_MAX = 1_024;
 /** This many registrations provide a sequence number for each of the 65,536 calls that a channel accepts at a time. */
 const REGISTRATIONS_MAX = 64;
 
@@ -25,8 +25,8 @@ export class Registration {
   isExpired = false;
   #next = 1;
   #lowest = 1;
-  /** A ring buffer: 1 if the call with this sequence number (modulo `OPEN_MAX`) has completed. */
-  readonly #over = new Uint8Array(OPEN_MAX);
+  /** A ring buffer: 1 if the call with this sequence number (modulo `INFLIGHT_MAX`) has completed. */
+  readonly #completed = new Uint8Array(INFLIGHT_MAX);
 
   constructor(clientId: number) {
     this.clientId = clientId;
@@ -34,16 +34,16 @@ export class Registration {
 
   /** Allocates the next sequence number. Returns undefined if the window is full or the registration has expired. */
   take(): ClientOperation | undefined {
-    if (this.isExpired || this.#next - this.#lowest >= OPEN_MAX) return undefined;
+    if (this.isExpired || this.#next - this.#lowest >= INFLIGHT_MAX) return undefined;
     const { clientId } = this;
     return { clientId, sequence: this.#next++, lowestUnacknowledged: this.#lowest, registration: this };
   }
 
   /** Call this once for each write, when its call has completed. */
-  ended({ sequence }: ClientOperation): void {
-    this.#over[sequence % OPEN_MAX] = 1;
-    while (this.#lowest < this.#next && this.#over[this.#lowest % OPEN_MAX] === 1) {
-      this.#over[this.#lowest % OPEN_MAX] = 0;
+  complete({ sequence }: ClientOperation): void {
+    this.#completed[sequence % INFLIGHT_MAX] = 1;
+    while (this.#lowest < this.#next && this.#completed[this.#lowest % INFLIGHT_MAX] === 1) {
+      this.#completed[this.#lowest % INFLIGHT_MAX] = 0;
       this.#lowest += 1;
     }
   }
@@ -71,12 +71,12 @@ export class Registrations {
   }
 
   /** Whether the client may add another registration. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.#all.length < REGISTRATIONS_MAX;
   }
 
   /** Adds a registration. Concurrent callers share one call of `register`, and its error. */
-  more(register: () => Promise<number>): Promise<void> {
+  add(register: () => Promise<number>): Promise<void> {
     this.#pending ??= register()
       .then((clientId) => {
         if (clientId === 0) this.areUnsupported = true;

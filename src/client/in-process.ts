@@ -14,7 +14,7 @@ export function inProcessClient({
   const route: Route = {
     size: 0,
     current: channel,
-    turnToLeader() {},
+    switchToLeader() {},
     connect: async () => channel,
     connectTo: async () => channel,
     failed() {},

@@ -61,7 +61,7 @@ import {
  * A put with a `ttl` takes several requests. If all such puts started at once, their leases could expire before the
  * keys are written.
  */
-const EXPIRING: AdmissionLimits = { calls: 512, bytes: 8 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
+const TTL_PUT_LIMITS: AdmissionLimits = { calls: 512, bytes: 8 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
 
 /** The parts of a client that the concurrency primitives use. */
 export interface ClientHost {
@@ -83,7 +83,7 @@ export interface ClientHost {
 export type Priority = "urgent" | undefined;
 
 export abstract class Keys {
-  #expiring: Admission | undefined;
+  #ttlPuts: Admission | undefined;
   abstract readonly lease: Leases;
   /** @internal */
   abstract readonly host: ClientHost;
@@ -99,13 +99,13 @@ export abstract class Keys {
   protected abstract send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
 
   /** @internal */
-  protected abstract follow(key: string | Uint8Array, options: WatchOptions): Watch;
+  protected abstract openWatch(key: string | Uint8Array, options: WatchOptions): Watch;
 
   /**
    * @internal Serves a serializable read synchronously if the member is embedded. Returns `undefined` if the caller
    * must use `send`.
    */
-  protected answerNow(_request: RangeRequest, _options: RequestOptions): Response<RangeResult> | undefined {
+  protected handleNow(_request: RangeRequest, _options: RequestOptions): Response<RangeResult> | undefined {
     return undefined;
   }
 
@@ -122,7 +122,7 @@ export abstract class Keys {
   async get(key: string | Uint8Array, options: GetOptions & RequestOptions = {}): Promise<GetResponse> {
     check(GET_OPTIONS, options);
     const request = rangeRequest(key, options);
-    const { header, result } = this.answerNow(request, options) ?? (await this.send(request, options));
+    const { header, result } = this.handleNow(request, options) ?? (await this.send(request, options));
     return getResponse(header, result);
   }
 
@@ -229,7 +229,7 @@ export abstract class Keys {
     try {
       check(PUT_OPTIONS, options);
       if (options.ttl !== undefined)
-        return this.#putFor(options.ttl, bytesOf(key, "key"), bytesOf(value, "value"), options);
+        return this.#putWithTtl(options.ttl, bytesOf(key, "key"), bytesOf(value, "value"), options);
       sending = this.send(putRequest(key, value, options), options);
     } catch (error) {
       return Promise.reject(error);
@@ -242,7 +242,7 @@ export abstract class Keys {
    * with a `ttl` created the old lease, it is revoked, unless an application has attached other keys to it. A lease
    * that is not revoked expires by itself. Against etcd, no lease is revoked, because etcd does not support `ifEmpty`.
    */
-  async #putFor(
+  async #putWithTtl(
     ttl: number,
     key: Uint8Array,
     value: Uint8Array,
@@ -251,13 +251,13 @@ export abstract class Keys {
     if (options.lease !== undefined || options.ignoreLease === true) {
       throw malformedRequest("`ttl` cannot be set with `lease` or `ignoreLease`");
     }
-    const { clock, random, timeoutMs: usual } = this.host;
-    let deadline = clock.now() + (timeoutMs ?? usual);
-    this.#expiring ??= new Admission(clock, EXPIRING);
+    const { clock, random, timeoutMs: defaultTimeoutMs } = this.host;
+    let deadline = clock.now() + (timeoutMs ?? defaultTimeoutMs);
+    this.#ttlPuts ??= new Admission(clock, TTL_PUT_LIMITS);
     const size = key.length + value.length;
-    const entered = this.#expiring.enter(size);
+    const entered = this.#ttlPuts.enter(size);
     if (typeof entered === "object") throw entered.error;
-    if (!entered) deadline = await this.#expiring.wait(size, deadline, signal);
+    if (!entered) deadline = await this.#ttlPuts.wait(size, deadline, signal);
     const call = (): RequestOptions => ({ signal, timeoutMs: Math.max(1, deadline - clock.now()) });
     let id = leaseOf(key, random);
     try {
@@ -290,7 +290,7 @@ export abstract class Keys {
       }
       throw error;
     } finally {
-      this.#expiring.leave(size);
+      this.#ttlPuts.leave(size);
     }
   }
 
@@ -341,7 +341,7 @@ export abstract class Keys {
    */
   watch(key: string | Uint8Array, options: WatchOptions = {}): Watch {
     check(WATCH_OPTIONS, options);
-    return this.follow(key, options);
+    return this.openWatch(key, options);
   }
 
   /**

@@ -14,8 +14,8 @@ import {
   integer,
   object,
   positive,
-  type Shape,
-  shape,
+  type Schema,
+  schema,
   signal,
   textOrBytes,
 } from "../base/validate.ts";
@@ -43,8 +43,8 @@ export interface RequestOptions {
 
 export const CALL: Fields<RequestOptions> = { signal, timeoutMs: aboveZero };
 /** The options of iterators that run until the caller leaves the loop. */
-export const SIGNAL_OPTION: Shape<Pick<RequestOptions, "signal">> = object({ signal });
-export const CALL_OPTIONS: Shape<RequestOptions> = object(CALL);
+export const SIGNAL_OPTION: Schema<Pick<RequestOptions, "signal">> = object({ signal });
+export const CALL_OPTIONS: Schema<RequestOptions> = object(CALL);
 
 /** Selects a range of keys instead of a single key. Set at most one of the three options. */
 export interface RangeSelection {
@@ -57,7 +57,7 @@ export interface RangeSelection {
 }
 
 export const SELECTION: Fields<RangeSelection> = { prefix: flag, fromKey: flag, rangeEnd: textOrBytes };
-export const SELECTION_OPTIONS: Shape<RangeSelection> = object(SELECTION);
+export const SELECTION_OPTIONS: Schema<RangeSelection> = object(SELECTION);
 
 export interface GetOptions extends RangeSelection {
   /** Reads the store as of this revision. Default: the current revision. */
@@ -93,7 +93,7 @@ const GET: Fields<GetOptions> = {
   ...SELECTION,
   revision: integer,
   limit: integer,
-  sort: object<NonNullable<GetOptions["sort"]>>({ by: shape("text", word), order: shape("text", word) }),
+  sort: object<NonNullable<GetOptions["sort"]>>({ by: schema("text", word), order: schema("text", word) }),
   serializable: flag,
   keysOnly: flag,
   countOnly: flag,
@@ -102,8 +102,8 @@ const GET: Fields<GetOptions> = {
   minCreateRevision: integer,
   maxCreateRevision: integer,
 };
-export const GET_OPTIONS: Shape<GetOptions & RequestOptions> = object({ ...GET, ...CALL });
-export const GET_OP_OPTIONS: Shape<GetOptions> = object(GET);
+export const GET_OPTIONS: Schema<GetOptions & RequestOptions> = object({ ...GET, ...CALL });
+export const GET_OP_OPTIONS: Schema<GetOptions> = object(GET);
 
 export interface ChildrenOptions {
   /** The delimiter at the end of a folder name. Default `/`. */
@@ -121,7 +121,7 @@ export interface ChildrenOptions {
   readonly serializable?: boolean | undefined;
 }
 
-export const CHILDREN_OPTIONS: Shape<ChildrenOptions & RequestOptions> = object({
+export const CHILDREN_OPTIONS: Schema<ChildrenOptions & RequestOptions> = object({
   separator: textOrBytes,
   startAfter: textOrBytes,
   limit: integer,
@@ -131,11 +131,11 @@ export const CHILDREN_OPTIONS: Shape<ChildrenOptions & RequestOptions> = object(
 });
 /** Options of a read of one key. */
 export type ReadOptions = Pick<GetOptions, "revision" | "serializable"> & RequestOptions;
-export const READ_OPTIONS: Shape<ReadOptions> = object({ revision: integer, serializable: flag, ...CALL });
+export const READ_OPTIONS: Schema<ReadOptions> = object({ revision: integer, serializable: flag, ...CALL });
 
 /** Options of `client.list()`. */
 export type ListOptions = Pick<GetOptions, "revision" | "keysOnly"> & RequestOptions;
-export const LIST_OPTIONS: Shape<ListOptions> = object({ revision: integer, keysOnly: flag, ...CALL });
+export const LIST_OPTIONS: Schema<ListOptions> = object({ revision: integer, keysOnly: flag, ...CALL });
 
 export interface PutOptions {
   /** Attaches the key to this lease. Without `lease` or `ignoreLease`, the put detaches the key from its lease. */
@@ -148,10 +148,10 @@ export interface PutOptions {
   readonly ignoreLease?: boolean | undefined;
 }
 
-export const leaseShape: Shape<LeaseId> = id("the id of a lease");
-const PUT: Fields<PutOptions> = { lease: leaseShape, prevKv: flag, ignoreValue: flag, ignoreLease: flag };
-export const PUT_OPTIONS: Shape<PutOptions & TtlOptions & RequestOptions> = object({ ...PUT, ttl: positive, ...CALL });
-export const PUT_OP_OPTIONS: Shape<PutOptions> = object(PUT);
+export const leaseSchema: Schema<LeaseId> = id("the id of a lease");
+const PUT: Fields<PutOptions> = { lease: leaseSchema, prevKv: flag, ignoreValue: flag, ignoreLease: flag };
+export const PUT_OPTIONS: Schema<PutOptions & TtlOptions & RequestOptions> = object({ ...PUT, ttl: positive, ...CALL });
+export const PUT_OP_OPTIONS: Schema<PutOptions> = object(PUT);
 
 /** Options of `client.put()`. */
 export interface TtlOptions {
@@ -176,8 +176,8 @@ export interface DeleteOptions extends RangeSelection {
 }
 
 const DELETE: Fields<DeleteOptions> = { ...SELECTION, prevKv: flag };
-export const DELETE_OPTIONS: Shape<DeleteOptions & RequestOptions> = object({ ...DELETE, ...CALL });
-export const DELETE_OP_OPTIONS: Shape<DeleteOptions> = object(DELETE);
+export const DELETE_OPTIONS: Schema<DeleteOptions & RequestOptions> = object({ ...DELETE, ...CALL });
+export const DELETE_OP_OPTIONS: Schema<DeleteOptions> = object(DELETE);
 
 /**
  * A key-value that was read from the store. You may modify its bytes, and you may retain it: it pins no larger buffer
@@ -252,19 +252,19 @@ export interface DeleteOpResult {
   readonly prevKvs: readonly StoredKeyValue[];
 }
 
-interface Stamped {
+interface WithHeader {
   /** Which member responded, and at which revision. */
   readonly header: ResponseHeader;
 }
 /** The response of `client.get()`. */
-export interface GetResponse extends GetOpResult, Stamped {}
+export interface GetResponse extends GetOpResult, WithHeader {}
 /** The response of `client.put()`. */
-export interface PutResponse extends PutOpResult, Stamped {}
+export interface PutResponse extends PutOpResult, WithHeader {}
 /** The response of `client.delete()`. */
-export interface DeleteResponse extends DeleteOpResult, Stamped {}
+export interface DeleteResponse extends DeleteOpResult, WithHeader {}
 
 /** The response of `client.children()`. */
-export interface ChildrenResponse extends Stamped {
+export interface ChildrenResponse extends WithHeader {
   /** Folders and keys together, in byte order. */
   readonly entries: readonly ChildEntry[];
   /** True if `limit` cut off some of the entries. */

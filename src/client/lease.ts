@@ -4,12 +4,12 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { aboveZero, check, flag, integer, object, oneOf, type Shape, signal } from "../base/validate.ts";
+import { aboveZero, check, flag, integer, object, oneOf, type Schema, signal } from "../base/validate.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { LeaseDetails, Response, ResultOf } from "../protocol/responses.ts";
-import { CALL, CALL_OPTIONS, leaseShape, type RequestOptions } from "./kv.ts";
+import { CALL, CALL_OPTIONS, leaseSchema, type RequestOptions } from "./kv.ts";
 
 /** The response of `client.lease.grant()`. */
 export interface LeaseGrantResponse {
@@ -38,15 +38,15 @@ export interface KeepAliveOptions {
   readonly since?: Pick<LeaseKeepAliveResponse, "ttl" | "deadline"> | undefined;
 }
 
-const GRANT_OPTIONS: Shape<RequestOptions & { readonly id?: LeaseId | undefined }> = object({
+const GRANT_OPTIONS: Schema<RequestOptions & { readonly id?: LeaseId | undefined }> = object({
   ...CALL,
-  id: leaseShape,
+  id: leaseSchema,
 });
-const TIME_TO_LIVE_OPTIONS: Shape<RequestOptions & { readonly keys?: boolean | undefined }> = object({
+const TIME_TO_LIVE_OPTIONS: Schema<RequestOptions & { readonly keys?: boolean | undefined }> = object({
   ...CALL,
   keys: flag,
 });
-const KEEP_ALIVE_OPTIONS: Shape<KeepAliveOptions> = object({
+const KEEP_ALIVE_OPTIONS: Schema<KeepAliveOptions> = object({
   signal,
   since: object<NonNullable<KeepAliveOptions["since"]>>({ ttl: aboveZero, deadline: aboveZero }, "ttl", "deadline"),
 });
@@ -85,10 +85,10 @@ export interface LeaseDetailsResponse {
   readonly more: boolean;
 }
 
-const DETAILS_OPTIONS: Shape<LeaseDetailsOptions & RequestOptions> = object({
+const DETAILS_OPTIONS: Schema<LeaseDetailsOptions & RequestOptions> = object({
   ...CALL,
-  by: oneOf({ id: true, end: true }),
-  startAfter: leaseShape,
+  by: oneOf({ id: true, expiry: true }),
+  startAfter: leaseSchema,
   limit: integer,
 });
 
@@ -135,7 +135,7 @@ export class Leases {
   /** Revokes a lease and deletes its keys, all in one revision. Throws `LEASE_NOT_FOUND`, and the errors of a write. */
   async revoke(id: LeaseId, options: RequestOptions = {}): Promise<{ readonly header: ResponseHeader }> {
     check(CALL_OPTIONS, options);
-    check(leaseShape, id, "id");
+    check(leaseSchema, id, "id");
     const { header } = await this.#host.send({ kind: "leaseRevoke", id }, options);
     return { header };
   }
@@ -145,7 +145,7 @@ export class Leases {
    */
   async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<LeaseKeepAliveResponse> {
     check(CALL_OPTIONS, options);
-    check(leaseShape, id, "id");
+    check(leaseSchema, id, "id");
     const sentAt = this.#host.clock.now();
     const { header, result } = await this.#host.send({ kind: "leaseKeepAlive", id }, options);
     if (result.ttl <= 0) throw notFound(id);
@@ -165,7 +165,7 @@ export class Leases {
    */
   keepAlive(id: LeaseId, options: KeepAliveOptions = {}): KeepAlive {
     check(KEEP_ALIVE_OPTIONS, options);
-    check(leaseShape, id, "id");
+    check(leaseSchema, id, "id");
     return new KeepAlive(this.#host, id, options);
   }
 
@@ -178,7 +178,7 @@ export class Leases {
     options: RequestOptions & { readonly keys?: boolean | undefined } = {},
   ): Promise<LeaseTimeToLiveResponse> {
     check(TIME_TO_LIVE_OPTIONS, options);
-    check(leaseShape, id, "id");
+    check(leaseSchema, id, "id");
     const { header, result } = await this.#host.send({ kind: "leaseTimeToLive", id, keys: options.keys }, options);
     return printable({ header, id, ttl: result.ttl, grantedTtl: result.grantedTtl, keys: result.keys.map(unshared) });
   }
@@ -212,7 +212,7 @@ export class Leases {
 }
 
 /** The timeout of the first attempt, while the TTL is still unknown. */
-const FIRST_MS = 5_000;
+const FIRST_ATTEMPT_MS = 5_000;
 /**
  * An attempt times out after a third of the TTL, clamped to these limits, so that there is time to try another member.
  */
@@ -235,10 +235,10 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
   readonly #stop = new AbortController();
   #deadline: number | undefined;
   /** Fires at the deadline. */
-  #overdue: Timer | undefined;
+  #deadlineTimer: Timer | undefined;
   /** The latest response, until `next()` returns it. */
-  #newest: LeaseKeepAliveResponse | undefined;
-  readonly #takers: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
+  #latest: LeaseKeepAliveResponse | undefined;
+  readonly #readers: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
   #end: { readonly reason: unknown } | undefined;
   #reported = false;
 
@@ -247,19 +247,21 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     this.#host = host;
     this.id = id;
     if (since !== undefined) this.#renewed(since.deadline);
-    const forget = onceAborted(signal, () => this.#stop.abort(new StoreError("CANCELLED", { cause: signal?.reason })));
+    const unsubscribe = onceAborted(signal, () =>
+      this.#stop.abort(new StoreError("CANCELLED", { cause: signal?.reason })),
+    );
     const stopped = new Promise<unknown>((resolve) => {
       const { signal: stop } = this.#stop;
       onceAborted(stop, () => resolve(reasonOf(stop)));
     });
     // `ended` resolves immediately, even if a renewal is still in flight.
-    this.ended = Promise.race([stopped, this.#run(since === undefined ? FIRST_MS : attemptMs(since.ttl))]).then(
+    this.ended = Promise.race([stopped, this.#run(since === undefined ? FIRST_ATTEMPT_MS : attemptMs(since.ttl))]).then(
       (reason) => {
-        forget();
-        this.#overdue?.cancel();
+        unsubscribe();
+        this.#deadlineTimer?.cancel();
         this.#stop.abort();
         this.#end = { reason };
-        for (const taker of this.#takers.splice(0)) this.#tellEnd(taker);
+        for (const reader of this.#readers.splice(0)) this.#notifyEnd(reader);
         return reason;
       },
     );
@@ -275,20 +277,20 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
 
   /** Waits for the next renewal. */
   next(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
-    const taker = deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>();
-    const value = this.#newest;
-    this.#newest = undefined;
-    if (value !== undefined) taker.resolve({ done: false, value });
-    else if (this.#end !== undefined) this.#tellEnd(taker);
-    else this.#takers.push(taker);
-    return taker.promise.catch(throwForCaller);
+    const reader = deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>();
+    const value = this.#latest;
+    this.#latest = undefined;
+    if (value !== undefined) reader.resolve({ done: false, value });
+    else if (this.#end !== undefined) this.#notifyEnd(reader);
+    else this.#readers.push(reader);
+    return reader.promise.catch(throwForCaller);
   }
 
   async return(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
     this.#stop.abort();
     await this.ended;
     this.#reported = true;
-    this.#newest = undefined;
+    this.#latest = undefined;
     return { done: true, value: undefined };
   }
 
@@ -306,27 +308,27 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
   }
 
   /** The first `next()` after the renewals stop rejects with the error. Later calls return `done`. */
-  #tellEnd(taker: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
+  #notifyEnd(reader: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
     const reason = this.#end?.reason;
     if (this.#reported || reason === undefined) {
-      taker.resolve({ done: true, value: undefined });
+      reader.resolve({ done: true, value: undefined });
       return;
     }
     this.#reported = true;
-    taker.reject(reason);
+    reader.reject(reason);
   }
 
-  #deliver(answer: LeaseKeepAliveResponse): void {
-    const taker = this.#takers.shift();
-    if (taker === undefined) this.#newest = answer;
-    else taker.resolve({ done: false, value: answer });
+  #deliver(response: LeaseKeepAliveResponse): void {
+    const reader = this.#readers.shift();
+    if (reader === undefined) this.#latest = response;
+    else reader.resolve({ done: false, value: response });
   }
 
   #renewed(deadline: number): void {
     const { clock } = this.#host;
     this.#deadline = deadline;
-    this.#overdue?.cancel();
-    this.#overdue = clock.after(deadline - clock.now(), () => this.#stop.abort(tooLate()));
+    this.#deadlineTimer?.cancel();
+    this.#deadlineTimer = clock.after(deadline - clock.now(), () => this.#stop.abort(deadlineMissed()));
   }
 
   /** The keep-alive loop. Resolves with the reason why it stopped. Never rejects. */
@@ -334,27 +336,27 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     const { clock, send, pause } = this.#host;
     const { signal } = this.#stop;
     const request = { kind: "leaseKeepAlive", id: this.id } as const;
-    let mostMs = firstMs;
+    let attemptTimeoutMs = firstMs;
     for (;;) {
       let wait: number;
       const sentAt = clock.now();
       try {
-        const left = this.#deadline === undefined ? FIRST_MS : Math.max(1, this.#deadline - sentAt);
-        const { header, result } = await send(request, { signal, timeoutMs: Math.min(mostMs, left) });
+        const left = this.#deadline === undefined ? FIRST_ATTEMPT_MS : Math.max(1, this.#deadline - sentAt);
+        const { header, result } = await send(request, { signal, timeoutMs: Math.min(attemptTimeoutMs, left) });
         const { ttl } = result;
         if (signal.aborted) return reasonOf(signal);
         if (ttl <= 0) return notFound(this.id);
         const deadline = sentAt + ttl * 1000;
         const now = clock.now();
         // The response was handled after the deadline, for example because this process was paused.
-        if (deadline <= now) return tooLate();
+        if (deadline <= now) return deadlineMissed();
         this.#renewed(deadline);
         this.#deliver(printable({ header, id: this.id, ttl, deadline }));
-        mostMs = attemptMs(ttl);
+        attemptTimeoutMs = attemptMs(ttl);
         wait = Math.max(0, sentAt + (ttl * 1000) / 3 - now);
       } catch (error) {
         if (signal.aborted) return reasonOf(signal);
-        if (this.#deadline === undefined || !StoreError.is(error) || isFinal(error)) return error;
+        if (this.#deadline === undefined || !StoreError.is(error) || isNonRetryable(error)) return error;
         wait = RETRY_MS;
       }
       try {
@@ -364,13 +366,13 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
       }
       if (signal.aborted) return reasonOf(signal);
       // After a process pause, this code may run before the deadline timer fires.
-      if (this.#deadline !== undefined && this.#deadline <= clock.now()) return tooLate();
+      if (this.#deadline !== undefined && this.#deadline <= clock.now()) return deadlineMissed();
     }
   }
 }
 
 /** The non-retryable statuses: a retry would get the same error. */
-const FINAL: ReadonlySet<Status> = new Set<Status>([
+const NON_RETRYABLE: ReadonlySet<Status> = new Set<Status>([
   "CANCELLED",
   "INVALID_ARGUMENT",
   "NOT_FOUND",
@@ -378,8 +380,8 @@ const FINAL: ReadonlySet<Status> = new Set<Status>([
   "UNAUTHENTICATED",
 ]);
 
-function isFinal({ status, code }: StoreError): boolean {
-  return FINAL.has(status) || code === "CLUSTER_MISMATCH";
+function isNonRetryable({ status, code }: StoreError): boolean {
+  return NON_RETRYABLE.has(status) || code === "CLUSTER_MISMATCH";
 }
 
 function attemptMs(ttl: number): number {
@@ -395,7 +397,7 @@ function reasonOf(stop: AbortSignal): unknown {
   return stop.reason instanceof StoreError ? stop.reason : undefined;
 }
 
-function tooLate(): StoreError {
+function deadlineMissed(): StoreError {
   return new StoreError("TIMEOUT", {
     outcome: "unknown",
     message: "quorate: the lease was not renewed before its deadline",

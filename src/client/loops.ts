@@ -21,9 +21,9 @@ export function iterate<T>(
 ): AsyncGenerator<T, void, undefined> {
   const slice = TimeSlice.of(clock);
   const stop = new AbortController();
-  let isLeft = false;
+  let hasReturned = false;
   async function* items(): AsyncGenerator<T, void, undefined> {
-    const forget = onceAborted(signal, () => stop.abort(signal?.reason));
+    const unsubscribe = onceAborted(signal, () => stop.abort(signal?.reason));
     try {
       for await (const batch of batches(stop.signal)) {
         for (const item of batch) {
@@ -33,15 +33,15 @@ export function iterate<T>(
         }
       }
     } catch (error) {
-      if (!isLeft) throw error;
+      if (!hasReturned) throw error;
     } finally {
-      forget();
+      unsubscribe();
     }
   }
   const generator = items();
   const end = generator.return.bind(generator);
   generator.return = (value) => {
-    isLeft = true;
+    hasReturned = true;
     stop.abort();
     return end(value);
   };

@@ -1,6 +1,6 @@
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, flag, id, listOf, object, type Shape, text } from "../base/validate.ts";
+import { check, flag, id, listOf, object, type Schema, text } from "../base/validate.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Response } from "../protocol/responses.ts";
@@ -19,13 +19,13 @@ export interface MemberAddResponse extends MemberListResponse {
   readonly member: Member;
 }
 
-export const memberShape: Shape<MemberId> = id("the id of a member");
-const URLS: Shape<readonly string[]> = listOf(text);
-const LIST_OPTIONS: Shape<RequestOptions & { readonly linearizable?: boolean | undefined }> = object({
+export const memberSchema: Schema<MemberId> = id("the id of a member");
+const URLS: Schema<readonly string[]> = listOf(text);
+const LIST_OPTIONS: Schema<RequestOptions & { readonly linearizable?: boolean | undefined }> = object({
   ...CALL,
   linearizable: flag,
 });
-const ADD_OPTIONS: Shape<RequestOptions & { readonly isLearner?: boolean | undefined }> = object({
+const ADD_OPTIONS: Schema<RequestOptions & { readonly isLearner?: boolean | undefined }> = object({
   ...CALL,
   isLearner: flag,
 });
@@ -53,7 +53,7 @@ export class Members {
     options: RequestOptions & { readonly linearizable?: boolean | undefined } = {},
   ): Promise<MemberListResponse> {
     check(LIST_OPTIONS, options);
-    return this.#ask({ kind: "memberList", linearizable: options.linearizable ?? true }, options);
+    return this.#request({ kind: "memberList", linearizable: options.linearizable ?? true }, options);
   }
 
   /**
@@ -84,8 +84,8 @@ export class Members {
    */
   async remove(id: MemberId, options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
-    check(memberShape, id, "id");
-    return this.#ask({ kind: "memberRemove", id }, options);
+    check(memberSchema, id, "id");
+    return this.#request({ kind: "memberRemove", id }, options);
   }
 
   /**
@@ -94,19 +94,19 @@ export class Members {
    */
   async update(id: MemberId, peerUrls: readonly string[], options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
-    check(memberShape, id, "id");
+    check(memberSchema, id, "id");
     check(URLS, peerUrls, "peerUrls");
-    return this.#ask({ kind: "memberUpdate", id, peerUrls: [...peerUrls] }, options);
+    return this.#request({ kind: "memberUpdate", id, peerUrls: [...peerUrls] }, options);
   }
 
   /** Promotes a learner to a voter. Throws `MEMBER_NOT_FOUND`, `MEMBER_NOT_LEARNER`, `MEMBER_LEARNER_NOT_READY`. */
   async promote(id: MemberId, options: RequestOptions = {}): Promise<MemberListResponse> {
     check(CALL_OPTIONS, options);
-    check(memberShape, id, "id");
-    return this.#ask({ kind: "memberPromote", id }, options);
+    check(memberSchema, id, "id");
+    return this.#request({ kind: "memberPromote", id }, options);
   }
 
-  async #ask(request: MembersRequest, options: RequestOptions): Promise<MemberListResponse> {
+  async #request(request: MembersRequest, options: RequestOptions): Promise<MemberListResponse> {
     const { header, result } = await this.#send(request, options);
     return { header, members: result.members.map(printable) };
   }

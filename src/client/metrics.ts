@@ -17,10 +17,10 @@ export class ClientCallMetrics {
   readonly #errors = new Map<string, Map<ErrorCode, number>>();
 
   /** True after the first response. */
-  hasAnswers = false;
+  hasResponses = false;
 
-  answered(request: Request, ms: number, result: Result): void {
-    this.hasAnswers = true;
+  succeeded(request: Request, ms: number, result: Result): void {
+    this.hasResponses = true;
     this.#seconds.observe(ms / 1_000, request.kind);
     // If the lease is gone, the response has a TTL of 0, as in etcd. The caller gets `LEASE_NOT_FOUND`, so count that
     // error.

@@ -95,7 +95,7 @@ export class Namespace extends Keys implements ClientView {
   }
 
   /** @internal */
-  protected override follow(key: string | Uint8Array, options: WatchOptions): Watch {
+  protected override openWatch(key: string | Uint8Array, options: WatchOptions): Watch {
     return this.#client.watch(key, options, this.#prefix);
   }
 

@@ -13,39 +13,39 @@ import type { WireEvent } from "../protocol/watch.ts";
 import { bytesOf } from "./kv.ts";
 
 /** An empty key stays empty, so that the server rejects it. */
-export function below(prefix: Uint8Array, key: Uint8Array): Uint8Array {
+export function prefixedKey(prefix: Uint8Array, key: Uint8Array): Uint8Array {
   return key.length === 0 ? key : concatBytes([prefix, key]);
 }
 
 /** An open-ended range stops at the last key of the namespace, as in etcd's Go client. */
-function endBelow(prefix: Uint8Array, rangeEnd: Uint8Array): Uint8Array {
+function prefixedRangeEnd(prefix: Uint8Array, rangeEnd: Uint8Array): Uint8Array {
   const isOpen = rangeEnd.length === 1 && rangeEnd[0] === 0;
-  return isOpen ? prefixEnd(prefix) : below(prefix, rangeEnd);
+  return isOpen ? prefixEnd(prefix) : prefixedKey(prefix, rangeEnd);
 }
 
-function into(prefix: Uint8Array): Rekey {
+function addingPrefix(prefix: Uint8Array): Rekey {
   return {
-    key: (key) => below(prefix, bytesOf(key, "key")),
+    key: (key) => prefixedKey(prefix, bytesOf(key, "key")),
     prefix: (within) => concatBytes([prefix, within]),
-    rangeEnd: (end) => endBelow(prefix, end),
+    rangeEnd: (end) => prefixedRangeEnd(prefix, end),
   };
 }
 
-function outOf(prefix: Uint8Array): Rekey {
+function strippingPrefix(prefix: Uint8Array): Rekey {
   return {
     // The keys of a lease may be outside the namespace. Results omit these keys.
-    key: (key) => (key.length > prefix.length && beginsWith(key, prefix) ? key.slice(prefix.length) : undefined),
+    key: (key) => (key.length > prefix.length && startsWith(key, prefix) ? key.slice(prefix.length) : undefined),
     prefix: (within) => within,
     rangeEnd: (end) => end,
   };
 }
 
 export function prefixedRequest<Q extends Request>(prefix: Uint8Array, request: Q): Q {
-  return REQUESTS.rekey(request, into(prefix));
+  return REQUESTS.rekey(request, addingPrefix(prefix));
 }
 
 export function strippedResult<R extends Result>(prefix: Uint8Array, result: R): R {
-  return RESULTS.rekey(result, outOf(prefix));
+  return RESULTS.rekey(result, strippingPrefix(prefix));
 }
 
 export function prefixed<S extends { readonly key: Uint8Array; readonly rangeEnd?: Uint8Array | undefined }>(
@@ -53,8 +53,8 @@ export function prefixed<S extends { readonly key: Uint8Array; readonly rangeEnd
   selected: S,
 ): S {
   const { key, rangeEnd } = selected;
-  const moved = { ...selected, key: below(prefix, key) };
-  return rangeEnd === undefined ? moved : { ...moved, rangeEnd: endBelow(prefix, rangeEnd) };
+  const moved = { ...selected, key: prefixedKey(prefix, key) };
+  return rangeEnd === undefined ? moved : { ...moved, rangeEnd: prefixedRangeEnd(prefix, rangeEnd) };
 }
 
 export function strippedKeyValue(prefix: Uint8Array, kv: KeyValue): KeyValue {
@@ -67,6 +67,6 @@ export function strippedEvent(prefix: Uint8Array, event: WireEvent): WireEvent {
   return prevKv === undefined ? { ...event, kv } : { ...event, kv, prevKv: strippedKeyValue(prefix, prevKv) };
 }
 
-function beginsWith(key: Uint8Array, prefix: Uint8Array): boolean {
+function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
   return prefix.every((byte, i) => key[i] === byte);
 }

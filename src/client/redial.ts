@@ -6,20 +6,20 @@ import type { Clock, Timer } from "../platform/clock.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 
 /** If this many consecutive attempts fail or reach the same member, there is probably no other member. */
-export const SAME_MAX = 7;
-const PAUSE_MAX_MS = 5_000;
+export const MAX_SAME_MEMBER_DIALS = 7;
+const MAX_BACKOFF_MS = 5_000;
 /** The backoff resets after this long without an attempt. */
-const CALM_MS = 10_000;
+const BACKOFF_RESET_MS = 10_000;
 
 /** Redials one address with capped exponential backoff. */
-export class Search {
+export class Redialer {
   readonly #clock: Clock;
   readonly #dial: () => Promise<ClientChannel>;
   #dials = 0;
   #dialedAt = -Infinity;
   #foundOthers = false;
   #stopped = false;
-  #pause: { readonly timer: Timer; readonly end: () => void } | undefined;
+  #backoff: { readonly timer: Timer; readonly end: () => void } | undefined;
 
   constructor(clock: Clock, dial: () => Promise<ClientChannel>) {
     this.#clock = clock;
@@ -30,13 +30,13 @@ export class Search {
    * Redials until it reaches a different member than the one behind `known`, and returns the channel to that member.
    * Returns undefined after `tries` attempts, after `stop`, or if there is probably no other member.
    */
-  async another(known: ClientChannel, tries: number): Promise<ClientChannel | undefined> {
-    if (this.#clock.now() - this.#dialedAt > CALM_MS) this.#dials = 0;
+  async findAnother(known: ClientChannel, tries: number): Promise<ClientChannel | undefined> {
+    if (this.#clock.now() - this.#dialedAt > BACKOFF_RESET_MS) this.#dials = 0;
     for (let i = 0; i < tries; i++) {
-      const pauseMs = this.#dials === 0 ? 0 : Math.min(PAUSE_MAX_MS, 2 ** (this.#dials - 1));
-      const waitMs = this.#dialedAt + pauseMs - this.#clock.now();
+      const backoffMs = this.#dials === 0 ? 0 : Math.min(MAX_BACKOFF_MS, 2 ** (this.#dials - 1));
+      const waitMs = this.#dialedAt + backoffMs - this.#clock.now();
       if (waitMs > 0) {
-        if (!this.#foundOthers && this.#dials >= SAME_MAX) return undefined;
+        if (!this.#foundOthers && this.#dials >= MAX_SAME_MEMBER_DIALS) return undefined;
         await this.#wait(waitMs);
       }
       if (this.#stopped) return undefined;
@@ -55,14 +55,14 @@ export class Search {
 
   stop(): void {
     this.#stopped = true;
-    this.#pause?.timer.cancel();
-    this.#pause?.end();
+    this.#backoff?.timer.cancel();
+    this.#backoff?.end();
   }
 
   #wait(ms: number): Promise<void> {
     return new Promise((end) => {
       if (this.#stopped) end();
-      else this.#pause = { timer: this.#clock.after(ms, end), end };
+      else this.#backoff = { timer: this.#clock.after(ms, end), end };
     });
   }
 }

@@ -10,7 +10,7 @@ import type { Request } from "../protocol/requests.ts";
  * Transient errors: a retry may succeed, even on the same member. `TOO_MANY_REQUESTS` is not one of them, because the
  * caller must slow down.
  */
-const TEMPORARY: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const TRANSIENT: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "NO_LEADER",
   "LEADER_CHANGED",
   "TIMEOUT",
@@ -18,7 +18,7 @@ const TEMPORARY: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 /** After these errors, failing over to another member may help. */
-const MEMBER_TROUBLE: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const MEMBER_FAILURES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "UNAVAILABLE",
   "STOPPED",
   "CONNECTION_LOST",
@@ -32,42 +32,42 @@ const MEMBER_TROUBLE: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 /**
  * This member cannot serve the request, but another one can. The call fails only after all members have rejected it.
  */
-const NOT_HERE: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["NOT_LEADER", "NOT_SUPPORTED_FOR_LEARNER"]);
+const WRONG_MEMBER: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["NOT_LEADER", "NOT_SUPPORTED_FOR_LEARNER"]);
 
-export function isRefusedHere(error: unknown): boolean {
-  return StoreError.is(error) && NOT_HERE.has(error.code);
+export function isWrongMember(error: unknown): boolean {
+  return StoreError.is(error) && WRONG_MEMBER.has(error.code);
 }
 
 /**
  * Whether the next call should fail over to another member. After `LEADER_CHANGED`, the same member is as good as any
  * other.
  */
-export function isMemberTrouble(error: unknown): boolean {
+export function shouldFailOver(error: unknown): boolean {
   if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
-  return MEMBER_TROUBLE.has(error.code) || NOT_HERE.has(error.code) || TEMPORARY.has(error.code);
+  return MEMBER_FAILURES.has(error.code) || WRONG_MEMBER.has(error.code) || TRANSIENT.has(error.code);
 }
 
 /**
- * Whether the request may be retried. `refusals` is the number of members that have rejected it (`isRefusedHere`).
+ * Whether the request may be retried. `rejections` is the number of members that have rejected it (`isWrongMember`).
  * `members` is the number of members that the client can try, or 0 if it uses the embedded member.
  */
-export function mayRetry(request: Request, error: unknown, refusals: number, members: number): boolean {
+export function mayRetry(request: Request, error: unknown, rejections: number, members: number): boolean {
   if (!StoreError.is(error)) return false;
   if (error.outcome !== "rejected" && ruleOf(request, "changes") !== "nothing") return false;
-  return mayHelp(error, refusals, members);
+  return isRetryable(error, rejections, members);
 }
 
 /** Whether a retry may succeed, on this member or another. */
-function mayHelp(error: StoreError, refusals: number, members: number): boolean {
-  if (NOT_HERE.has(error.code)) return refusals < members;
-  return TEMPORARY.has(error.code) || (members > 0 && MEMBER_TROUBLE.has(error.code));
+function isRetryable(error: StoreError, rejections: number, members: number): boolean {
+  if (WRONG_MEMBER.has(error.code)) return rejections < members;
+  return TRANSIENT.has(error.code) || (members > 0 && MEMBER_FAILURES.has(error.code));
 }
 
 /**
  * Errors that arise when a write with a sequence number is applied. The cluster stores the error as the result, so
  * every retry would get the same one.
  */
-const SETTLING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const FINAL_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "COMPACTED",
   "FUTURE_REVISION",
   "KEY_NOT_FOUND",
@@ -78,8 +78,8 @@ const SETTLING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 /** Whether the error is the final result of a write with a sequence number, whichever attempt received it. */
-export function settles(error: StoreError): boolean {
-  return error.outcome === "applied" || (error.outcome === "rejected" && SETTLING.has(error.code));
+export function isFinal(error: StoreError): boolean {
+  return error.outcome === "applied" || (error.outcome === "rejected" && FINAL_ERRORS.has(error.code));
 }
 
 /**
@@ -88,36 +88,36 @@ export function settles(error: StoreError): boolean {
  */
 export function nextStep(
   error: unknown,
-  refusals: number,
+  rejections: number,
   members: number,
   wasUnknown: boolean,
 ): "again" | "anew" | "end" {
-  if (!StoreError.is(error) || settles(error)) return "end";
+  if (!StoreError.is(error) || isFinal(error)) return "end";
   if (error.code === "CLIENT_EXPIRED") return wasUnknown ? "end" : "anew";
-  return mayHelp(error, refusals, members) ? "again" : "end";
+  return isRetryable(error, rejections, members) ? "again" : "end";
 }
 
 /**
  * The error for the caller of a write with a sequence number. Its outcome is "unknown" if any attempt had that outcome,
  * unless the error is final.
  */
-export function endOf(error: unknown, wasUnknown: boolean): unknown {
-  if (!wasUnknown || !StoreError.is(error) || error.outcome === "unknown" || settles(error)) return error;
+export function finalError(error: unknown, wasUnknown: boolean): unknown {
+  if (!wasUnknown || !StoreError.is(error) || error.outcome === "unknown" || isFinal(error)) return error;
   const { code, message, details, cause } = error;
   return new StoreError(code, { outcome: "unknown", message, details, cause: cause ?? error });
 }
 
-const FIRST_PAUSE_MS = 25;
-const LONGEST_PAUSE_MS = 500;
+const INITIAL_BACKOFF_MS = 25;
+const MAX_BACKOFF_MS = 500;
 
 /**
  * Exponential backoff with jitter: the milliseconds before the next attempt. The client backs off only after it has
- * tried every member once. The delay doubles with each such round. `chance`, a random number in [0, 1), keeps many
+ * tried every member once. The delay doubles with each such round. `jitter`, a random number in [0, 1), keeps many
  * clients from retrying at the same moment.
  */
-export function pauseMs(attempts: number, members: number, chance: number): number {
+export function backoffMs(attempts: number, members: number, jitter: number): number {
   const ring = Math.max(1, members);
   if (attempts % ring !== 0) return 0;
   const doublings = Math.min(attempts / ring - 1, 10);
-  return Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** doublings) * (0.5 + chance / 2);
+  return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** doublings) * (0.5 + jitter / 2);
 }

@@ -8,7 +8,7 @@ export interface Route {
   readonly size: number;
   readonly current: Channel | undefined;
   /** Switches to the leader, or connects to it in the background. */
-  turnToLeader(): void;
+  switchToLeader(): void;
   /** Connects to any member. Rejects if no endpoint responds. */
   connect(): Promise<Channel>;
   /** Connects to the member at `endpoint`, for requests that no other member can serve. */

@@ -3,7 +3,7 @@ import { unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { type Fields, object, type Shape, text } from "../base/validate.ts";
+import { type Fields, object, type Schema, text } from "../base/validate.ts";
 import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";
@@ -21,7 +21,7 @@ export interface SnapshotOptions {
 }
 
 export const SNAPSHOT: Fields<SnapshotOptions> = { ...CALL, endpoint: text };
-export const SNAPSHOT_OPTIONS: Shape<SnapshotOptions> = object(SNAPSHOT);
+export const SNAPSHOT_OPTIONS: Schema<SnapshotOptions> = object(SNAPSHOT);
 
 /** The metadata of a snapshot. */
 export interface SnapshotInfo {
@@ -54,19 +54,19 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   readonly #opened = deferred<SnapshotInfo>();
   readonly #digest = sha256.create();
   /** Aborts a pending `next()`. */
-  readonly #left = new AbortController();
+  readonly #closing = new AbortController();
   #channel: Channel | undefined;
   #session: number | undefined;
   #part = 0;
-  #coming: Promise<SnapshotPart>;
+  #prefetch: Promise<SnapshotPart>;
   #reading = false;
   #ended = false;
 
   /** @internal */
   constructor(host: SnapshotHost) {
     this.#host = host;
-    this.#coming = this.#open();
-    this.#coming.catch(() => {}); // `next` reports the error.
+    this.#prefetch = this.#open();
+    this.#prefetch.catch(() => {}); // `next` reports the error.
     this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
   }
 
@@ -86,7 +86,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     if (this.#ended) return { done: true, value: undefined };
     this.#reading = true;
     try {
-      const part = await unlessAborted(this.#coming, this.#left.signal, () => undefined);
+      const part = await unlessAborted(this.#prefetch, this.#closing.signal, () => undefined);
       if (this.#ended) return { done: true, value: undefined };
       const { result } = part;
       if (result.isLast) {
@@ -96,8 +96,8 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
       }
       this.#digest.update(result.bytes);
       this.#part += 1;
-      this.#coming = this.#host.call(this.#channel!, { kind: "snapshot", session: result.session, part: this.#part });
-      this.#coming.catch(() => {});
+      this.#prefetch = this.#host.call(this.#channel!, { kind: "snapshot", session: result.session, part: this.#part });
+      this.#prefetch.catch(() => {});
       return { done: false, value: result.bytes };
     } catch (error) {
       if (this.#ended) return { done: true, value: undefined };
@@ -132,7 +132,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
       const { revision, estimatedBytes, version, session } = part.result;
       this.#channel = channel;
       this.#session = session;
-      if (this.#ended) this.#forget();
+      if (this.#ended) this.#release();
       this.#opened.resolve({ header: part.header, revision, estimatedBytes, version });
       return part;
     } catch (error) {
@@ -144,13 +144,13 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   #close(): void {
     if (this.#ended) return;
     this.#ended = true;
-    this.#left.abort();
+    this.#closing.abort();
     this.#opened.reject(new StoreError("CANCELLED"));
-    this.#forget();
+    this.#release();
   }
 
   /** Requests that the member release the snapshot. */
-  #forget(): void {
+  #release(): void {
     const session = this.#session;
     this.#session = undefined;
     if (session === undefined || this.#channel === undefined) return;

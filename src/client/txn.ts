@@ -6,7 +6,7 @@
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, integer, isObject, listOf, type Shape, shape } from "../base/validate.ts";
+import { check, integer, isObject, listOf, type Schema, schema } from "../base/validate.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { OpResult, Response, TxnResult } from "../protocol/responses.ts";
@@ -21,7 +21,7 @@ import {
   type GetOpResult,
   type GetOptions,
   getResult,
-  leaseShape,
+  leaseSchema,
   PUT_OP_OPTIONS,
   type PutOpResult,
   type PutOptions,
@@ -33,13 +33,13 @@ import {
   selection,
 } from "./kv.ts";
 
-declare const answered: unique symbol;
+declare const resultType: unique symbol;
 
 /** One operation of a transaction, created by `op`. `R` is the type of its result. */
 export interface Op<R = unknown> {
   /** @internal */
   readonly request: RequestOp;
-  readonly [answered]?: R;
+  readonly [resultType]?: R;
 }
 
 /** The types of the results of a list of operations, in the same order. */
@@ -135,7 +135,7 @@ export const compare = {
     return { ...left(key, operator, range), target: "mod", modRevision };
   },
   lease(key: string | Uint8Array, operator: CompareOperator, lease: LeaseId | 0n, range: RangeSelection = {}): Compare {
-    check(leaseShape, lease, "lease");
+    check(leaseSchema, lease, "lease");
     return { ...left(key, operator, range), target: "lease", lease: lease as LeaseId };
   },
 };
@@ -204,11 +204,11 @@ export class Txn<
   }
 }
 
-const COMPARES: Shape<readonly Compare[]> = listOf(
-  shape("made by `compare`", (each) => isObject(each) && typeof each.target === "string"),
+const COMPARES: Schema<readonly Compare[]> = listOf(
+  schema("made by `compare`", (each) => isObject(each) && typeof each.target === "string"),
 );
-const OPS: Shape<readonly Op[]> = listOf(
-  shape("made by `op`", (each) => isObject(each) && isObject(each.request) && typeof each.request.kind === "string"),
+const OPS: Schema<readonly Op[]> = listOf(
+  schema("made by `op`", (each) => isObject(each) && isObject(each.request) && typeof each.request.kind === "string"),
 );
 
 function txnRequest(compares: readonly Compare[], success: readonly Op[], failure: readonly Op[]): TxnRequest {

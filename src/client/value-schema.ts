@@ -46,9 +46,9 @@ export function reader<T>(
   return async (kv) => {
     try {
       const result = await validate(parse(kv));
-      return result.issues === undefined ? { value: result.value } : misfit(kv, result.issues);
+      return result.issues === undefined ? { value: result.value } : invalid(kv, result.issues);
     } catch (cause) {
-      return misfit(kv, [{ message: messageOf(cause) }], cause);
+      return invalid(kv, [{ message: messageOf(cause) }], cause);
     }
   };
 }
@@ -67,7 +67,7 @@ function isSchema<T>(validator: Validator<T>): validator is StandardSchemaV1<unk
   return isObject && "~standard" in validator && typeof validator["~standard"]?.validate === "function";
 }
 
-function misfit(kv: StoredKeyValue, issues: readonly StandardIssue[], cause?: unknown): Validated<never> {
+function invalid(kv: StoredKeyValue, issues: readonly StandardIssue[], cause?: unknown): Validated<never> {
   const key = decodeUtf8(kv.key);
   const error = new StoreError("INVALID_VALUE", {
     message: `quorate: the value of ${key} is invalid: ${issues.map(describe).join("; ")}`,

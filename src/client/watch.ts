@@ -4,7 +4,7 @@ import { compareBytes } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
-import { count, type Fields, flag, object, type Shape, signal } from "../base/validate.ts";
+import { count, type Fields, flag, object, type Schema, signal } from "../base/validate.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
@@ -15,7 +15,7 @@ import type { WatchCreate, WireEvent, WireWatchResponse } from "../protocol/watc
 import { mayReconnect } from "./endpoints.ts";
 import { CALL, type RangeSelection, type RequestOptions, SELECTION, StoredKeyValue, selection } from "./kv.ts";
 import { prefixed, strippedEvent } from "./prefix.ts";
-import { isMemberTrouble, isRefusedHere, pauseMs } from "./retry.ts";
+import { backoffMs, isWrongMember, shouldFailOver } from "./retry.ts";
 
 /** Options of `client.watch()`. */
 export interface WatchOptions extends RangeSelection {
@@ -60,13 +60,13 @@ const WATCH_FIELDS: Fields<WatchOptions> = {
   requireLeader: flag,
   signal,
 };
-export const WATCH_OPTIONS: Shape<WatchOptions> = object(WATCH_FIELDS);
+export const WATCH_OPTIONS: Schema<WatchOptions> = object(WATCH_FIELDS);
 
 /** Options of `client.getAndWatch()`. */
 export type GetAndWatchOptions = Omit<WatchOptions, "startRevision" | "onlyReadable"> &
   Pick<RequestOptions, "timeoutMs">;
 const { startRevision: _, onlyReadable: __, ...UNSTARTED } = WATCH_FIELDS;
-export const GET_AND_WATCH_OPTIONS: Shape<GetAndWatchOptions> = object({ ...UNSTARTED, timeoutMs: CALL.timeoutMs });
+export const GET_AND_WATCH_OPTIONS: Schema<GetAndWatchOptions> = object({ ...UNSTARTED, timeoutMs: CALL.timeoutMs });
 
 /** One change to one key. */
 export interface WatchEvent {
@@ -116,8 +116,8 @@ export interface WatchHost {
  * A member ignores a progress request until the watch has caught up. So the watch retries the request with exponential
  * backoff.
  */
-const ASK_AGAIN_MS = 1_000;
-const ASK_AGAIN_MAX_MS = 30_000;
+const PROGRESS_RETRY_MS = 1_000;
+const PROGRESS_RETRY_MAX_MS = 30_000;
 
 interface Queued {
   readonly batch: WatchResponse;
@@ -133,7 +133,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   readonly #request: WatchCreate;
   readonly #requireLeader: boolean;
   /** Removes the abort listener. */
-  readonly #forget: () => void;
+  readonly #unsubscribe: () => void;
   readonly #opened: Deferred<ResponseHeader> = deferred();
   #queue: Queued[] = [];
   #reading: Deferred<IteratorResult<WatchResponse, undefined>> | undefined;
@@ -144,24 +144,24 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   /** The first revision that has not been received yet. 0 until a member has reported where the watch starts. */
   #next: number;
   /** The events received so far of a fragmented response. */
-  #parts: WireEvent[] = [];
+  #fragments: WireEvent[] = [];
   /** Failed attempts since a member last accepted the watch. */
   #attempts = 0;
   /** The members that have rejected the watch since it was last accepted. */
-  readonly #refusedBy = new Set<Channel>();
+  readonly #rejectedBy = new Set<Channel>();
   #mustReopen = false;
   readonly #start: number;
   /** How many times a member has accepted the watch. */
-  #taken = 0;
+  #timesAccepted = 0;
   /**
    * Set if the next revision is compacted. The watch reopens with `resumed`, and continues if none of its keys has
    * changed since.
    */
   #isCompacted = false;
-  #pause: Timer | undefined;
+  #backoffTimer: Timer | undefined;
   /** The number of pending progress requests. */
-  #requested = 0;
-  #askAgain: Timer | undefined;
+  #pendingProgress = 0;
+  #progressRetryTimer: Timer | undefined;
   readonly #wantsProgress: boolean;
   #end: { readonly error: StoreError | undefined } | undefined;
 
@@ -180,7 +180,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#next = this.#start;
     const { signal } = options;
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
-    this.#forget = onceAborted(signal, () =>
+    this.#unsubscribe = onceAborted(signal, () =>
       this.#finish(new StoreError("CANCELLED", { cause: signal?.reason }), true),
     );
     this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
@@ -198,16 +198,16 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   /** Requests a progress notification: a response without events. It arrives once the watch has caught up. */
   requestProgress(): void {
     if (this.#end !== undefined) return;
-    this.#requested += 1;
+    this.#pendingProgress += 1;
     this.#stream?.request({ kind: "progress" });
-    if (this.#requested === 1) this.#askLater(ASK_AGAIN_MS);
+    if (this.#pendingProgress === 1) this.#retryProgressLater(PROGRESS_RETRY_MS);
   }
 
-  #askLater(ms: number): void {
-    this.#askAgain = this.#host.clock.after(ms, () => {
+  #retryProgressLater(ms: number): void {
+    this.#progressRetryTimer = this.#host.clock.after(ms, () => {
       // While responses are queued, the reader is not waiting for progress.
       if (this.#queue.length === 0) this.#stream?.request({ kind: "progress" });
-      this.#askLater(Math.min(2 * ms, ASK_AGAIN_MAX_MS));
+      this.#retryProgressLater(Math.min(2 * ms, PROGRESS_RETRY_MAX_MS));
     });
   }
 
@@ -217,9 +217,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
    */
   #isAwaitedProgress({ watchId }: WireWatchResponse): boolean {
     if (watchId !== -1) return this.#wantsProgress;
-    if (this.#requested === 0) return false;
-    this.#requested -= 1;
-    if (this.#requested === 0) this.#askAgain?.cancel();
+    if (this.#pendingProgress === 0) return false;
+    this.#pendingProgress -= 1;
+    if (this.#pendingProgress === 0) this.#progressRetryTimer?.cancel();
     return true;
   }
 
@@ -313,7 +313,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#stream = stream;
     const resumed = this.#isCompacted;
     stream.request({ kind: "create", ...this.#request, startRevision: this.#next, resumed });
-    for (let i = 0; i < this.#requested; i++) stream.request({ kind: "progress" });
+    for (let i = 0; i < this.#pendingProgress; i++) stream.request({ kind: "progress" });
   }
 
   #receive(stream: WatchStream, response: WireWatchResponse, bytes: number): void {
@@ -324,9 +324,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       return;
     }
     if (response.created) {
-      this.#taken += 1;
+      this.#timesAccepted += 1;
       this.#attempts = 0;
-      this.#refusedBy.clear();
+      this.#rejectedBy.clear();
       if (this.#next === 0) this.#next = header.revision + 1;
       this.#opened.resolve(header);
       stream.consumed(bytes);
@@ -335,14 +335,14 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     if (compactRevision !== 0) return;
     this.#isCompacted = false;
     if (response.fragment) {
-      for (const event of response.events) this.#parts.push(event);
+      for (const event of response.events) this.#fragments.push(event);
       // The reader gets only complete revisions, so this fragment is buffered. Count it as consumed, or flow control
       // may stop the member from sending the next fragment.
       stream.consumed(bytes);
       return;
     }
-    const events = this.#parts.length > 0 ? this.#parts.concat(response.events) : response.events;
-    this.#parts = [];
+    const events = this.#fragments.length > 0 ? this.#fragments.concat(response.events) : response.events;
+    this.#fragments = [];
     const last = events.at(-1);
     const at = last === undefined ? header.revision : last.kv.modRevision;
     this.#next = Math.max(this.#next, at + 1);
@@ -364,15 +364,15 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   #canceled(error: StoreError): void {
     // If the caller's start revision is compacted, the watch fails, as in etcd. If a later revision is compacted, try
     // to resume.
-    const isResumed = this.#taken > 1 || this.#next !== this.#start;
+    const isResumed = this.#timesAccepted > 1 || this.#next !== this.#start;
     if (error.code !== "COMPACTED" || !isResumed || this.#isCompacted) {
       this.#finish(error, false);
       return;
     }
     this.#isCompacted = true;
     this.#stream = undefined;
-    this.#parts = [];
-    this.#openOnceRead();
+    this.#fragments = [];
+    this.#reopenWhenDrained();
   }
 
   #event(event: WireEvent): WatchEvent {
@@ -383,21 +383,21 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   #streamEnded(channel: Channel, error: StoreError): void {
     this.#stream = undefined;
     // The next stream resends a fragmented response from its start.
-    this.#parts = [];
+    this.#fragments = [];
     const members = this.#host.members();
     this.#attempts += 1;
-    if (isRefusedHere(error)) this.#refusedBy.add(channel);
-    if (isMemberTrouble(error)) this.#host.failed(channel);
-    if (mayResume(error, this.#refusedBy.size, members)) {
+    if (isWrongMember(error)) this.#rejectedBy.add(channel);
+    if (shouldFailOver(error)) this.#host.failed(channel);
+    if (mayResume(error, this.#rejectedBy.size, members)) {
       this.#openLater(members);
       return;
     }
-    if (!isRefusedHere(error)) {
+    if (!isWrongMember(error)) {
       this.#finish(error, false);
       return;
     }
     // All members rejected the watch, but another member behind the same address may serve it.
-    this.#refusedBy.clear();
+    this.#rejectedBy.clear();
     this.#host.findAnother().then(
       (found) => {
         if (this.#end !== undefined) return;
@@ -410,14 +410,16 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
 
   #openLater(members: number): void {
     const { clock, random } = this.#host;
-    this.#pause = clock.after(pauseMs(this.#attempts, members, random.next()), () => this.#openOnceRead());
+    this.#backoffTimer = clock.after(backoffMs(this.#attempts, members, random.next()), () =>
+      this.#reopenWhenDrained(),
+    );
   }
 
   /**
    * Reopens the watch once the reader has drained the queue. So the buffered responses never exceed the flow control
    * window of one stream.
    */
-  #openOnceRead(): void {
+  #reopenWhenDrained(): void {
     this.#mustReopen = true;
     if (this.#queue.length === 0) this.#reopen();
   }
@@ -434,10 +436,10 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#end = { error };
     this.#stream?.close();
     this.#stream = undefined;
-    this.#parts = [];
-    this.#pause?.cancel();
-    this.#askAgain?.cancel();
-    this.#forget();
+    this.#fragments = [];
+    this.#backoffTimer?.cancel();
+    this.#progressRetryTimer?.cancel();
+    this.#unsubscribe();
     this.#opened.reject(error ?? new StoreError("CANCELLED"));
     this.#host.ended();
     const reading = this.#reading;
@@ -470,11 +472,11 @@ function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
 }
 
 /** The cancel reason that a member sends if the watch is not authorized, in etcd's format. */
-const WITHOUT_RIGHT = /^rpc error: code = (\w+) desc = (.*)$/s;
+const AUTH_CANCEL_REASON = /^rpc error: code = (\w+) desc = (.*)$/s;
 
 function canceledError({ compactRevision, cancelReason, created }: WireWatchResponse): StoreError {
   if (compactRevision > 0) return new StoreError("COMPACTED", { details: { compactRevision } });
-  const [, status, message] = WITHOUT_RIGHT.exec(cancelReason) ?? [];
+  const [, status, message] = AUTH_CANCEL_REASON.exec(cancelReason) ?? [];
   if (status !== undefined)
     return new StoreError(status === "PermissionDenied" ? "PERMISSION_DENIED" : "UNAUTHENTICATED", { message });
   if (created) return malformedRequest(cancelReason);
@@ -482,12 +484,12 @@ function canceledError({ compactRevision, cancelReason, created }: WireWatchResp
 }
 
 /** Whether the watch may resume on another member, or later. */
-function mayResume(error: StoreError, refusals: number, members: number): boolean {
+function mayResume(error: StoreError, rejections: number, members: number): boolean {
   if (error.code === "NO_LEADER") return true;
   // The client uses only the embedded member, which has stopped or cannot serve the watch.
   if (members === 0) return false;
-  if (isRefusedHere(error)) return refusals < members;
-  return error.code === "LEADER_CHANGED" || isMemberTrouble(error);
+  if (isWrongMember(error)) return rejections < members;
+  return error.code === "LEADER_CHANGED" || shouldFailOver(error);
 }
 
 function asStoreError(error: unknown): StoreError {

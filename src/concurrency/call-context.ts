@@ -1,38 +1,38 @@
 /** The call context of the concurrency primitives: what cancels a call, and which errors it retries. */
 import { StoreError } from "../base/errors.ts";
-import { leading, type Shape } from "../base/validate.ts";
+import { firstArgument, type Schema } from "../base/validate.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { isMemberTrouble } from "../client/retry.ts";
-import { Wait, type WaitOptions } from "../lock-queue/retry.ts";
+import { shouldFailOver } from "../client/retry.ts";
+import { CallContext, type WaitOptions } from "../lock-queue/retry.ts";
 
 export type { WaitOptions };
 
 /** Validates the client that is passed to a concurrency primitive. */
-export const clientShape: Shape<ClientView> = leading("a client", "get", "txn", "watch");
+export const clientSchema: Schema<ClientView> = firstArgument("a client", "get", "txn", "watch");
 
-const LONGEST_PAUSE_MS = 1_000;
+const MAX_BACKOFF_MS = 1_000;
 
-export class Bounds extends Wait {
+export class ClientCallContext extends CallContext {
   readonly #client: ClientView;
 
   /** If `session` aborts, the call fails with `SESSION_LOST`. If the client closes, it fails with `CANCELLED`. */
   constructor(client: ClientView, options: WaitOptions, session?: AbortSignal) {
     const { clock, random, closed } = client.host;
-    const pauseMs = (attempts: number): number =>
-      Math.min(LONGEST_PAUSE_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
-    super({ clock, isTemporary: (error) => isTemporary(error, client), pauseMs }, options, session, closed);
+    const backoffMs = (attempts: number): number =>
+      Math.min(MAX_BACKOFF_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
+    super({ clock, isRetryable: (error) => isRetryable(error, client), backoffMs }, options, session, closed);
     this.#client = client;
   }
 
-  override persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+  override retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
     const { clock, closed } = this.#client.host;
-    return closed.aborted ? rejectYielding(clock, closed.reason) : super.persist(attempt);
+    return closed.aborted ? rejectYielding(clock, closed.reason) : super.retry(attempt);
   }
 }
 
 /** Whether a retry of the same step may succeed, on this member or another. */
-export function isTemporary(error: unknown, client: ClientView): boolean {
+export function isRetryable(error: unknown, client: ClientView): boolean {
   if (!StoreError.is(error)) return false;
   switch (error.code) {
     case "NO_LEADER":
@@ -46,6 +46,6 @@ export function isTemporary(error: unknown, client: ClientView): boolean {
       return true;
     default:
       // An in-process client has no other member to fail over to, and a stopped embedded member does not come back.
-      return !client.host.isInProcess && isMemberTrouble(error);
+      return !client.host.isInProcess && shouldFailOver(error);
   }
 }

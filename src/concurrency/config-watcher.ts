@@ -6,12 +6,12 @@ import { decodeUtf8 } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
-import { check, flag, func, object, type Shape } from "../base/validate.ts";
+import { check, flag, func, object, type Schema } from "../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { reader, type StandardIssue, type Validated, type Validator } from "../client/value-schema.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
-import { Bounds, clientShape, isTemporary } from "./call-context.ts";
+import { ClientCallContext, clientSchema, isRetryable } from "./call-context.ts";
 
 /** One change. With a prefix, `key` is the part of the key after the prefix. */
 export type ConfigUpdate<T> =
@@ -39,7 +39,7 @@ export interface ConfigWatcherOptions<Prefix extends boolean = boolean> extends 
   readonly parse?: ((kv: StoredKeyValue) => unknown) | undefined;
 }
 
-const OPTIONS: Shape<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, parse: func() });
+const OPTIONS: Schema<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, parse: func() });
 /** To find the last valid value of a key, the watcher reads at most this many older versions. */
 const HISTORY_MAX = 100;
 
@@ -106,13 +106,13 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     validator: Validator<T>,
     options: ConfigWatcherOptions<Prefix> = {},
   ): Promise<ConfigWatcher<T, Prefix>> {
-    check(clientShape, client, "client");
+    check(clientSchema, client, "client");
     check(OPTIONS, options);
     const { parse = (kv) => kv.json(), prefix = false, signal, timeoutMs }: ConfigWatcherOptions = options;
     const bytes = bytesOf(key, "key");
     if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
     const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
-    void watcher.#run(await watcher.#look({ signal, timeoutMs }));
+    void watcher.#run(await watcher.#readCurrent({ signal, timeoutMs }));
     return watcher;
   }
 
@@ -141,7 +141,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    */
   updates(): AsyncIterableIterator<ConfigUpdate<T>> {
     const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
-    for (const update of [...this.#states.values()].flat()) reader.tell(update);
+    for (const update of [...this.#states.values()].flat()) reader.notify(update);
     if (this.#end === undefined) this.#readers.add(reader);
     else reader.end(this.#end.error);
     return reader;
@@ -159,42 +159,42 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
 
   /** Never rejects. */
   async #run(from: number): Promise<void> {
-    using bounds = new Bounds(this.#client, { signal: this.#stop.signal });
+    using context = new ClientCallContext(this.#client, { signal: this.#stop.signal });
     const prefix = this.#only === undefined;
     let next = from;
-    while (bounds.ended === undefined) {
+    while (context.ended === undefined) {
       try {
-        if (next === 0) next = await bounds.persist((call) => this.#look(call));
-        const options = { prefix, startRevision: next, signal: bounds.signal };
+        if (next === 0) next = await context.retry((call) => this.#readCurrent(call));
+        const options = { prefix, startRevision: next, signal: context.signal };
         for await (const { events, revision } of this.#client.watch(this.key, options)) {
           const updates: ConfigUpdate<T>[] = [];
           for (const { type, kv } of events) {
             if (type === "put") updates.push(await this.#updateOf(kv));
             else updates.push({ kind: "absent", key: this.#nameOf(kv), revision: kv.modRevision });
           }
-          this.#tell(updates);
+          this.#publish(updates);
           next = revision + 1;
         }
       } catch (error) {
         // Some changes since `next` are compacted. Read the current values instead.
         if (StoreError.is(error, "COMPACTED")) next = 0;
-        else if (isTemporary(error, this.#client)) await bounds.pause(100);
-        else if (bounds.ended === undefined) {
+        else if (isRetryable(error, this.#client)) await context.pause(100);
+        else if (context.ended === undefined) {
           this.#finish(error);
           // An in-process client has no other member to fail over to.
           if (StoreError.is(error, "CANCELLED") || this.#client.host.isInProcess) return;
           // The user may regain the permission. Retry rarely, because authentication is expensive for the member.
           next = 0;
-          await bounds.pause(10_000);
+          await context.pause(10_000);
         }
       }
     }
     // If the client has closed, the readers get its error.
-    this.#finish(bounds.ended);
+    this.#finish(context.ended);
   }
 
   /** Reads the current values. Returns the revision at which the watch must start. */
-  async #look(call: RequestOptions): Promise<number> {
+  async #readCurrent(call: RequestOptions): Promise<number> {
     const prefix = this.#only === undefined;
     const { header, kvs } = await this.#client.get(this.key, { prefix, ...call });
     const gone = new Set(this.#only === undefined ? this.#states.keys() : [this.#only]);
@@ -219,7 +219,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
       if (this.#states.get(key)?.at(-1)?.kind !== "absent")
         updates.push({ kind: "absent", key, revision: header.revision });
     }
-    this.#tell(updates);
+    this.#publish(updates);
     return header.revision + 1;
   }
 
@@ -252,7 +252,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     return decodeUtf8(this.#only === undefined ? key.subarray(this.key.length) : key);
   }
 
-  #tell(updates: readonly ConfigUpdate<T>[]): void {
+  #publish(updates: readonly ConfigUpdate<T>[]): void {
     if (this.#stop.signal.aborted) return;
     this.#end = undefined;
     for (const update of updates) {
@@ -260,9 +260,9 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
       if (kind === "value") this.#values.set(key, update.value);
       if (kind === "absent") this.#values.delete(key);
       if (kind === "absent" && this.#only === undefined) this.#states.delete(key);
-      else this.#states.set(key, follow(this.#states.get(key), update));
+      else this.#states.set(key, coalesce(this.#states.get(key), update));
     }
-    for (const update of updates) for (const reader of this.#readers) reader.tell(update);
+    for (const update of updates) for (const reader of this.#readers) reader.notify(update);
   }
 
   #finish(error: unknown): void {
@@ -277,14 +277,14 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
  * Coalesces an update with the earlier ones of the same key. An invalid value replaces only an older invalid one. Any
  * other update replaces all.
  */
-function follow<T>(pending: readonly ConfigUpdate<T>[] = [], update: ConfigUpdate<T>): readonly ConfigUpdate<T>[] {
+function coalesce<T>(pending: readonly ConfigUpdate<T>[] = [], update: ConfigUpdate<T>): readonly ConfigUpdate<T>[] {
   if (update.kind !== "invalid") return [update];
   return [...pending.filter(({ kind }) => kind !== "invalid"), update];
 }
 
 /** One iteration of `updates()`. It buffers at most two updates per key. */
 class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
-  readonly #left: (reader: UpdateIterator<T>) => void;
+  readonly #onReturn: (reader: UpdateIterator<T>) => void;
   readonly #slice: TimeSlice;
   readonly #pending = new Map<string, readonly ConfigUpdate<T>[]>();
   /** The keys that the reader has seen a value for. Only their deletion is reported. */
@@ -293,16 +293,16 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   #end: { error: unknown } | undefined;
 
   /** `only` is the single watched key. The first update may report that this key does not exist. */
-  constructor(only: string | undefined, slice: TimeSlice, left: (reader: UpdateIterator<T>) => void) {
+  constructor(only: string | undefined, slice: TimeSlice, onReturn: (reader: UpdateIterator<T>) => void) {
     this.#known = new Set(only === undefined ? [] : [only]);
     this.#slice = slice;
-    this.#left = left;
+    this.#onReturn = onReturn;
   }
 
-  tell(update: ConfigUpdate<T>): void {
+  notify(update: ConfigUpdate<T>): void {
     const { key, kind } = update;
     if (kind === "absent" && !this.#known.has(key)) this.#pending.delete(key);
-    else this.#pending.set(key, follow(this.#pending.get(key), update));
+    else this.#pending.set(key, coalesce(this.#pending.get(key), update));
     const waiting = this.#waiting;
     if (waiting === undefined) return;
     const value = this.#take();
@@ -345,7 +345,7 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   }
 
   async return(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
-    this.#left(this);
+    this.#onReturn(this);
     this.#pending.clear();
     this.end(undefined);
     return { done: true, value: undefined };

@@ -8,20 +8,20 @@ import type { Revision } from "../base/ids.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import {
-  asking,
+  type AwaitedKey,
   isQueueKeyLost,
   NAMED,
   type QueueKey,
   type QueueKind,
   queueKeyOf,
   requireSameName,
-  type Sought,
   sessionLost,
+  withRetries,
 } from "../lock-queue/queue.ts";
-import type { Wait, WaitOptions } from "../lock-queue/retry.ts";
-import { resumed, type Stay, TIDY_MS, Waiters } from "../lock-queue/waiters.ts";
+import type { CallContext, WaitOptions } from "../lock-queue/retry.ts";
+import { CLEANUP_TIMEOUT_MS, type QueueWaiter, resumed, Waiters } from "../lock-queue/waiters.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
-import { Bounds } from "./call-context.ts";
+import { ClientCallContext } from "./call-context.ts";
 import { type Confirmation, Ownership } from "./ownership.ts";
 import type { Session } from "./session.ts";
 
@@ -30,24 +30,24 @@ const waiters = new WeakMap<Session, Waiters>();
 
 /** A `lock()` or `campaign()` in flight. */
 interface Entering {
-  readonly wait: Bounds;
+  readonly wait: ClientCallContext;
   /** Resolves when the call completes, with its error if it failed. */
   readonly ended: Deferred<unknown>;
   /** The call's key, once it is in the queue. */
-  stay?: Stay;
+  waiter?: QueueWaiter;
   /** Set if `leave` has cancelled the call. */
   isResigned?: true;
 }
 
-export class Standing {
+export class Contender {
   readonly session: Session;
   readonly queueKey: QueueKey;
   /** The latest ownership. It may already be released or lost. */
   ownership: Ownership | undefined;
   readonly #waiters: Waiters;
   #entering: Entering | undefined;
-  #turn: { readonly stay: Stay; readonly header: ResponseHeader | undefined } | undefined;
-  #leaving: { readonly stay: Stay; readonly done: Promise<boolean> } | undefined;
+  #acquisition: { readonly waiter: QueueWaiter; readonly header: ResponseHeader | undefined } | undefined;
+  #leaving: { readonly waiter: QueueWaiter; readonly done: Promise<boolean> } | undefined;
 
   /** Throws `INVALID_REQUEST` for an empty name. */
   constructor(session: Session, name: string | Uint8Array, kind: QueueKind) {
@@ -59,12 +59,12 @@ export class Standing {
 
   /** The fencing token: the key's create revision, while this object holds the lock or the leadership. */
   get fencingToken(): Revision | undefined {
-    return this.#turn?.stay.sharedKey.token;
+    return this.#acquisition?.waiter.sharedKey.token;
   }
 
   /** The header of the response that confirmed that this object holds the lock or the leadership. */
   get header(): ResponseHeader | undefined {
-    return this.#turn?.header;
+    return this.#acquisition?.header;
   }
 
   get isEntering(): boolean {
@@ -89,14 +89,14 @@ export class Standing {
    * `fencingToken` is the key's create revision.
    */
   resume(fencingToken: Revision): void {
-    this.#turn = { stay: resumed(this.queueKey, fencingToken), header: undefined };
+    this.#acquisition = { waiter: resumed(this.queueKey, fencingToken), header: undefined };
     this.#own(fencingToken, { revision: fencingToken, sentAt: this.session.client.host.clock.now() });
   }
 
   /** Called when the lock or the leadership is known to be lost. */
   lose(): void {
-    if (this.#turn === undefined) return;
-    this.#turn = undefined;
+    if (this.#acquisition === undefined) return;
+    this.#acquisition = undefined;
     this.ownership?.deleted();
   }
 
@@ -111,37 +111,37 @@ export class Standing {
     const { session, queueKey } = this;
     const { client, signal } = session;
     session.assertHeld();
-    using wait = new Bounds(client, options, signal);
+    using wait = new ClientCallContext(client, options, signal);
     const entering: Entering = { wait, ended: deferred() };
     this.#entering = entering;
     // If the call succeeds, its last request has confirmed the key.
     let sentAt = 0;
     try {
-      const turn = await this.#waiters[how](queueKey, value, {
-        wait,
-        lasting: (tidying = {}) => new Bounds(client, tidying, signal),
+      const acquisition = await this.#waiters[how](queueKey, value, {
+        context: wait,
+        detached: (cleanupOptions = {}) => new ClientCallContext(client, cleanupOptions, signal),
         send: (request, call) => {
           sentAt = client.host.clock.now();
           return client.request(request, call);
         },
-        deletion: (sought) => deletion(client, sought, wait),
+        deletion: (awaited) => deletion(client, awaited, wait),
         mayWaitFor: requireSameName,
-        entered: (stay) => {
-          entering.stay = stay;
+        entered: (waiter) => {
+          entering.waiter = waiter;
           // If the key was deleted and written again, this object has lost the lock or the leadership that it had.
-          if (this.fencingToken !== stay.sharedKey.token) this.lose();
+          if (this.fencingToken !== waiter.sharedKey.token) this.lose();
         },
       });
       session.assertHeld();
-      if (turn === undefined) {
+      if (acquisition === undefined) {
         this.lose();
         return false;
       }
-      const before = this.#turn;
-      this.#turn = turn;
-      if (before !== undefined) this.#waiters.drop(before.stay);
+      const before = this.#acquisition;
+      this.#acquisition = acquisition;
+      if (before !== undefined) this.#waiters.drop(before.waiter);
       if (entering.isResigned) throw new StoreError("ELECTION_NOT_LEADER");
-      this.#own(turn.stay.sharedKey.token, { revision: turn.header.revision, sentAt });
+      this.#own(acquisition.waiter.sharedKey.token, { revision: acquisition.header.revision, sentAt });
       return true;
     } catch (error) {
       entering.ended.resolve(error);
@@ -162,11 +162,11 @@ export class Standing {
    */
   async leave(options: WaitOptions): Promise<boolean | undefined> {
     const entering = this.#entering;
-    const held = this.#turn?.stay;
+    const held = this.#acquisition?.waiter;
     if (held === undefined && entering === undefined) return undefined;
     const { client, signal } = this.session;
     const wasAlive = !signal.aborted;
-    using wait = new Bounds(client, { ...options, timeoutMs: options.timeoutMs ?? TIDY_MS });
+    using wait = new ClientCallContext(client, { ...options, timeoutMs: options.timeoutMs ?? CLEANUP_TIMEOUT_MS });
     wait.throwIfEnded();
     const wasDeleted = this.ownership?.isDeleted === true;
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
@@ -177,8 +177,8 @@ export class Standing {
     entering.wait.end(new StoreError("CANCELLED"));
     // The call may have won at the last moment. Its key must be deleted even if this caller stops waiting.
     const left = entering.ended.promise.then(async (error) => {
-      const stay = this.#turn?.stay ?? entering.stay;
-      if (stay !== undefined) await this.#delete(stay, wait, wasAlive);
+      const waiter = this.#acquisition?.waiter ?? entering.waiter;
+      if (waiter !== undefined) await this.#delete(waiter, wait, wasAlive);
       else if (StoreError.is(error) && error.outcome === "unknown") throw error;
     });
     await wait.until(left).catch((error: unknown) => {
@@ -187,10 +187,10 @@ export class Standing {
     return true;
   }
 
-  async #delete(stay: Stay, wait: Bounds, wasAlive: boolean): Promise<boolean> {
+  async #delete(waiter: QueueWaiter, wait: ClientCallContext, wasAlive: boolean): Promise<boolean> {
     const { client, signal } = this.session;
-    const leaving = this.#leaving?.stay === stay ? this.#leaving.done : this.#leave(stay);
-    this.#leaving = { stay, done: leaving };
+    const leaving = this.#leaving?.waiter === waiter ? this.#leaving.done : this.#leave(waiter);
+    this.#leaving = { waiter, done: leaving };
     try {
       return await wait.until(leaving);
     } catch (error) {
@@ -199,7 +199,7 @@ export class Standing {
       if (!signal.aborted) throw error;
     }
     // The session has ended, but its lease may still hold the key, so delete the key now.
-    const had = await this.#leave(stay, wait).catch((error: unknown) => {
+    const had = await this.#leave(waiter, wait).catch((error: unknown) => {
       // The first attempts may have deleted it.
       throw forCaller(error, "unknown");
     });
@@ -208,12 +208,12 @@ export class Standing {
   }
 
   /** Without a context from the caller, retries the deletion for as long as the session is alive. */
-  async #leave(stay: Stay, wait?: Bounds): Promise<boolean> {
+  async #leave(waiter: QueueWaiter, wait?: ClientCallContext): Promise<boolean> {
     const { client, signal } = this.session;
-    using lasting = new Bounds(client, {}, signal);
-    const ask = asking(wait ?? lasting, (request, call) => client.request(request, call));
-    const had = await this.#waiters.leave(stay, ask, wait === undefined);
-    if (this.#turn?.stay === stay) this.#turn = undefined;
+    using lasting = new ClientCallContext(client, {}, signal);
+    const sendWithRetries = withRetries(wait ?? lasting, (request, call) => client.request(request, call));
+    const had = await this.#waiters.leave(waiter, sendWithRetries, wait === undefined);
+    if (this.#acquisition?.waiter === waiter) this.#acquisition = undefined;
     return had;
   }
 }
@@ -223,13 +223,17 @@ function resigned(cause: StoreError): StoreError {
   return new StoreError("ELECTION_NOT_LEADER", { message, outcome: cause.outcome, cause });
 }
 
-function deletion(client: ClientView, sought: readonly Sought[], wait: Wait): Promise<Uint8Array | undefined> {
-  return wait.persist(async ({ signal }) => {
-    const watches = sought.map(({ from, key }) => client.watch(key, { startRevision: from, noPut: true, signal }));
+function deletion(
+  client: ClientView,
+  awaited: readonly AwaitedKey[],
+  wait: CallContext,
+): Promise<Uint8Array | undefined> {
+  return wait.retry(async ({ signal }) => {
+    const watches = awaited.map(({ from, key }) => client.watch(key, { startRevision: from, noPut: true, signal }));
     try {
       return await Promise.race(
         watches.map(async (watch, i) => {
-          for await (const { events } of watch) if (events.length > 0) return sought[i]!.key;
+          for await (const { events } of watch) if (events.length > 0) return awaited[i]!.key;
           return undefined;
         }),
       );

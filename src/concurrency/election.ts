@@ -2,7 +2,7 @@ import { equalBytes, ownBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
-import { check, object, positive, type Shape, textOrBytes } from "../base/validate.ts";
+import { check, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -17,14 +17,14 @@ import { op } from "../client/txn.ts";
 import { createdAt, isNewLeader, prefixOf } from "../lock-queue/queue.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare } from "../protocol/requests.ts";
-import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
-import { Standing } from "./contender.ts";
-import { type Session, sessionShape } from "./session.ts";
+import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
+import { Contender } from "./contender.ts";
+import { type Session, sessionSchema } from "./session.ts";
 
 /** The leader: the oldest key in the queue. */
 const FIRST: GetOptions = { prefix: true, sort: { by: "create", order: "ascend" }, limit: 1 };
 
-const RESUMED: Shape<Parameters<typeof Election.resume>[2]> = object(
+const RESUMED: Schema<Parameters<typeof Election.resume>[2]> = object(
   { key: textOrBytes, fencingToken: positive },
   "key",
   "fencingToken",
@@ -56,17 +56,17 @@ export class Election extends Printable {
   readonly session: Session;
   /** The candidate's key: `<name>/<lease in hexadecimal>`. */
   readonly key: Uint8Array;
-  readonly #standing: Standing;
+  readonly #contender: Contender;
   /** The header of the last `proclaim` response. */
   #proclaimed: ResponseHeader | undefined;
 
   /** Writes nothing yet: `campaign()` enters the election. Throws `INVALID_REQUEST` if the name is empty. */
   constructor(session: Session, name: string | Uint8Array) {
     super();
-    check(sessionShape, session, "session");
+    check(sessionSchema, session, "session");
     this.session = session;
-    this.#standing = new Standing(session, name, "election");
-    this.key = this.#standing.queueKey.key;
+    this.#contender = new Contender(session, name, "election");
+    this.key = this.#contender.queueKey.key;
   }
 
   /**
@@ -83,7 +83,7 @@ export class Election extends Printable {
     if (!equalBytes(bytesOf(leader.key, "leader key"), election.key)) {
       throw malformedRequest("the leader key belongs to another election or another session");
     }
-    election.#standing.resume(revision(leader.fencingToken));
+    election.#contender.resume(revision(leader.fencingToken));
     return election;
   }
 
@@ -92,12 +92,12 @@ export class Election extends Printable {
    * to detect a lost leadership.
    */
   get fencingToken(): Revision | undefined {
-    return this.#standing.fencingToken;
+    return this.#contender.fencingToken;
   }
 
   /** The header of the response that made this candidate the leader, or of its last `proclaim`. */
   get header(): ResponseHeader | undefined {
-    return this.#proclaimed ?? this.#standing.header;
+    return this.#proclaimed ?? this.#contender.header;
   }
 
   /**
@@ -107,12 +107,12 @@ export class Election extends Printable {
    * aborted.
    */
   get signal(): AbortSignal {
-    return this.#standing.signal;
+    return this.#contender.signal;
   }
 
   /** Throws the reason of `signal` if the leadership may be lost. It checks the clock, and sends no request. */
   assertHeld(): void {
-    this.#standing.assertHeld();
+    this.#contender.assertHeld();
   }
 
   /**
@@ -126,8 +126,8 @@ export class Election extends Printable {
    */
   async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
-    if (this.#standing.isEntering) throw malformedRequest("an earlier campaign() on this Election still waits");
-    await this.#standing.enter(bytesOf(value, "value"), options, "take");
+    if (this.#contender.isEntering) throw malformedRequest("an earlier campaign() on this Election still waits");
+    await this.#contender.enter(bytesOf(value, "value"), options, "take");
     this.#proclaimed = undefined;
   }
 
@@ -148,7 +148,7 @@ export class Election extends Printable {
       .then(op.put(this.key, bytes, { lease }))
       .commit();
     if (!succeeded) {
-      if (this.fencingToken === fencingToken) this.#standing.lose();
+      if (this.fencingToken === fencingToken) this.#contender.lose();
       throw new StoreError("ELECTION_NOT_LEADER");
     }
     if (this.fencingToken === fencingToken) this.#proclaimed = header;
@@ -160,7 +160,7 @@ export class Election extends Printable {
    */
   async resign(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
-    return (await this.#standing.leave(options)) ?? false;
+    return (await this.#contender.leave(options)) ?? false;
   }
 
   /**
@@ -176,7 +176,7 @@ export class Election extends Printable {
   /** Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none. */
   async leader(options: RequestOptions = {}): Promise<LeaderResponse> {
     check(CALL_OPTIONS, options);
-    return leaderOf(this.session.client, this.#standing.queueKey.prefix, options);
+    return leaderOf(this.session.client, this.#contender.queueKey.prefix, options);
   }
 
   /** Observes the leader, like `observeElection`. You do not have to be a candidate. */
@@ -184,7 +184,7 @@ export class Election extends Printable {
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncGenerator<LeaderResponse, void, undefined> {
     check(SIGNAL_OPTION, options);
-    return observe(this.session.client, this.#standing.queueKey.prefix, options);
+    return observe(this.session.client, this.#contender.queueKey.prefix, options);
   }
 }
 
@@ -208,7 +208,7 @@ export function observeElection(
   name: string | Uint8Array,
   options: { readonly signal?: AbortSignal | undefined } = {},
 ): AsyncGenerator<LeaderResponse, void, undefined> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(SIGNAL_OPTION, options);
   return observe(client, prefixOf(bytesOf(name, "name of an election"), "election"), options);
 }
@@ -222,20 +222,20 @@ function observe(
 }
 
 async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSignal): AsyncGenerator<[LeaderResponse]> {
-  using bounds = new Bounds(client, { signal });
+  using context = new ClientCallContext(client, { signal });
   let sent: Pick<StoredKeyValue, "key" | "modRevision"> | undefined;
   for (;;) {
-    const { header, kvs } = await bounds.persist((call) => client.get(prefix, { ...FIRST, ...call }));
+    const { header, kvs } = await context.retry((call) => client.get(prefix, { ...FIRST, ...call }));
     let at = kvs[0] === undefined ? undefined : { header, kv: kvs[0], next: header.revision + 1 };
     try {
-      at ??= await firstPut(client, prefix, header.revision, bounds);
+      at ??= await firstPut(client, prefix, header.revision, context);
       // After a lost watch, do not report the same leader and value again.
       const isNew = isNewLeader(sent, at.kv);
       // The caller may modify the bytes that it gets.
       const key = ownBytes(at.kv.key);
       sent = { key, modRevision: at.kv.modRevision };
       if (isNew) yield [{ header: at.header, kv: at.kv }];
-      await using watch = client.watch(key, { startRevision: at.next, signal: bounds.signal });
+      await using watch = client.watch(key, { startRevision: at.next, signal: context.signal });
       leads: for await (const batch of watch) {
         for (const { type, kv } of batch.events) {
           if (type === "delete") break leads;
@@ -245,7 +245,7 @@ async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSig
       }
     } catch (error) {
       // After `COMPACTED`, events are lost, so reread the current leader immediately.
-      if (!StoreError.is(error, "COMPACTED")) await bounds.pauseAfter(error);
+      if (!StoreError.is(error, "COMPACTED")) await context.backoffAfter(error);
     }
   }
 }
@@ -255,13 +255,13 @@ async function firstPut(
   client: ClientView,
   prefix: Uint8Array,
   from: Revision,
-  bounds: Bounds,
+  context: ClientCallContext,
 ): Promise<{ readonly header: ResponseHeader; readonly kv: StoredKeyValue; readonly next: number }> {
   await using watch = client.watch(prefix, {
     prefix: true,
     startRevision: from,
     noDelete: true,
-    signal: bounds.signal,
+    signal: context.signal,
   });
   for await (const { header, events } of watch) {
     const kv = events[0]?.kv;

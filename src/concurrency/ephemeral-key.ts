@@ -6,7 +6,7 @@ import { check } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
-import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
 import { followKey } from "./follow-key.ts";
 import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
 import { Session } from "./session.ts";
@@ -54,16 +54,16 @@ export class EphemeralKey implements AsyncDisposable {
   }
 
   async #change(value: Uint8Array): Promise<void> {
-    using closing = new Bounds(this.#client, {}, this.#closed.signal);
+    using closing = new ClientCallContext(this.#client, {}, this.#closed.signal);
     for (;;) {
       const session = await closing.until(this.#registered!);
       // The lease of a lost session may still exist. Do not attach the key to it, because the key would expire with it.
-      using bounds = new Bounds(this.#client, { signal: closing.signal }, session.signal);
+      using context = new ClientCallContext(this.#client, { signal: closing.signal }, session.signal);
       try {
         const isOurs = compare.lease(this.#key, "=", session.lease);
         const put = op.put(this.#key, value, { lease: session.lease });
         const change = (call: WaitOptions) => this.#client.txn(call).if(isOurs).then(put).commit();
-        if ((await bounds.persist(change)).succeeded) {
+        if ((await context.retry(change)).succeeded) {
           this.#value = value;
           return;
         }
@@ -94,22 +94,22 @@ export class EphemeralKey implements AsyncDisposable {
    *
    * @internal
    */
-  register(bounds: Bounds, before?: LeaseId): Promise<Session> {
-    this.#registered = this.#register(bounds, before);
+  register(context: ClientCallContext, before?: LeaseId): Promise<Session> {
+    this.#registered = this.#register(context, before);
     return this.#registered;
   }
 
-  async #register(bounds: Bounds, before?: LeaseId): Promise<Session> {
+  async #register(context: ClientCallContext, before?: LeaseId): Promise<Session> {
     for (;;) {
-      const session = await bounds.persist((call) => Session.open(this.#client, { ttl: this.#ttl, ...call }));
+      const session = await context.retry((call) => Session.open(this.#client, { ttl: this.#ttl, ...call }));
       this.#session = session;
       let revision: number;
       try {
         this.#closed.signal.throwIfAborted();
-        revision = await this.#put(session.lease, bounds, before);
+        revision = await this.#put(session.lease, context, before);
       } catch (error) {
         // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
-        if (bounds.ended !== undefined) session.orphan();
+        if (context.ended !== undefined) session.orphan();
         await session[Symbol.asyncDispose]();
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
         throw error;
@@ -123,16 +123,16 @@ export class EphemeralKey implements AsyncDisposable {
       });
       onceAborted(session.signal, () => {
         stopFollowing();
-        void this.#again(session.lease);
+        void this.#reregister(session.lease);
       });
       return session;
     }
   }
 
-  async #again(before: LeaseId): Promise<void> {
+  async #reregister(before: LeaseId): Promise<void> {
     if (this.#closed.signal.aborted) return;
-    using bounds = new Bounds(this.#client, {}, this.#closed.signal);
-    await this.register(bounds, before).catch((error: unknown) => {
+    using context = new ClientCallContext(this.#client, {}, this.#closed.signal);
+    await this.register(context, before).catch((error: unknown) => {
       if (!this.#closed.signal.aborted) this.#lost.abort(error);
     });
   }
@@ -141,18 +141,18 @@ export class EphemeralKey implements AsyncDisposable {
    * The first registration overwrites an existing key. Later ones do not overwrite the key of another process. Returns
    * a revision at which the key was attached to the lease.
    */
-  async #put(lease: LeaseId, bounds: Bounds, before: LeaseId | undefined): Promise<number> {
+  async #put(lease: LeaseId, context: ClientCallContext, before: LeaseId | undefined): Promise<number> {
     const [client, key, value] = [this.#client, this.#key, this.#value];
     if (before === undefined)
-      return (await bounds.persist((call) => client.put(key, value, { lease, ...call }))).revision;
+      return (await context.retry((call) => client.put(key, value, { lease, ...call }))).revision;
     for (;;) {
-      const [found] = (await bounds.persist((call) => client.get(key, call))).kvs;
+      const [found] = (await context.retry((call) => client.get(key, call))).kvs;
       if (found !== undefined && found.lease !== before && found.lease !== lease) {
         throw new StoreError("SESSION_LOST", { message: "quorate: another process has registered the key" });
       }
       const isSame = compare.modRevision(key, "=", found?.modRevision ?? 0);
       const put = op.put(key, value, { lease });
-      const { succeeded, revision } = await bounds.persist((call) => client.txn(call).if(isSame).then(put).commit());
+      const { succeeded, revision } = await context.retry((call) => client.txn(call).if(isSame).then(put).commit());
       if (succeeded) return revision;
     }
   }
@@ -180,11 +180,11 @@ export async function putEphemeral(
   value: string | Uint8Array,
   options: LockOptions = {},
 ): Promise<EphemeralKey> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
   const { ttl = TTL, signal, timeoutMs } = options;
-  const presence = new EphemeralKey(client, bytesOf(key, "key"), bytesOf(value, "value"), ttl);
-  using bounds = new Bounds(client, { signal, timeoutMs });
-  await presence.register(bounds);
-  return presence;
+  const ephemeral = new EphemeralKey(client, bytesOf(key, "key"), bytesOf(value, "value"), ttl);
+  using context = new ClientCallContext(client, { signal, timeoutMs });
+  await ephemeral.register(context);
+  return ephemeral;
 }

@@ -7,7 +7,7 @@
  */
 import { StoreError } from "../base/errors.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
-import { Bounds } from "./call-context.ts";
+import { ClientCallContext } from "./call-context.ts";
 import type { Session } from "./session.ts";
 
 /** Most locks are released sooner than this, and so never need a watch. The watch still gets all earlier events. */
@@ -30,28 +30,28 @@ export interface FollowedKey {
 
 /** Monitors the key until it is lost or the session ends. Returns a function that stops monitoring earlier. */
 export function followKey(session: Session, followed: FollowedKey): () => void {
-  let bounds: Bounds | undefined;
+  let context: ClientCallContext | undefined;
   const timer = session.client.host.clock.after(WATCH_AFTER_MS, () => {
-    bounds = new Bounds(session.client, {}, session.signal);
-    void follow(session, followed, bounds);
+    context = new ClientCallContext(session.client, {}, session.signal);
+    void follow(session, followed, context);
   });
   return () => {
     timer.cancel();
-    bounds?.end(new StoreError("CANCELLED"));
+    context?.end(new StoreError("CANCELLED"));
   };
 }
 
-async function follow({ client, ttl }: Session, followed: FollowedKey, bounds: Bounds): Promise<void> {
-  using _ = bounds;
+async function follow({ client, ttl }: Session, followed: FollowedKey, context: ClientCallContext): Promise<void> {
+  using _ = context;
   const { key, isOurs } = followed;
   const { clock } = client.host;
-  const { signal } = bounds;
+  const { signal } = context;
   const intervalMs = (ttl * 1_000) / 3;
   let isWatching = false;
 
   const check = (kv: KeyValue | undefined): void => {
     if (signal.aborted || (kv !== undefined && isOurs(kv))) return;
-    bounds.end(new StoreError("CANCELLED"));
+    context.end(new StoreError("CANCELLED"));
     followed.lost();
   };
   const watch = async (after: number): Promise<void> => {
@@ -69,7 +69,7 @@ async function follow({ client, ttl }: Session, followed: FollowedKey, bounds: B
   void watch(followed.revision);
   let readAt = clock.now() - WATCH_AFTER_MS + intervalMs;
   for (;;) {
-    await bounds.pause(readAt - clock.now());
+    await context.pause(readAt - clock.now());
     if (signal.aborted) return;
     const sentAt = clock.now();
     try {

@@ -1,12 +1,12 @@
 import { onceAborted } from "../base/abort.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
-import { check, func, object, positive, type Shape } from "../base/validate.ts";
+import { check, func, object, positive, type Schema } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
-import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
 import { acquireLockWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
 
 export interface InitializeOptions extends LockOptions {
@@ -17,7 +17,7 @@ export interface InitializeOptions extends LockOptions {
   readonly expireAfter?: number | undefined;
 }
 
-const OPTIONS: Shape<InitializeOptions> = object({ ...LOCK_FIELDS, expireAfter: positive });
+const OPTIONS: Schema<InitializeOptions> = object({ ...LOCK_FIELDS, expireAfter: positive });
 
 /**
  * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
@@ -48,7 +48,7 @@ export async function initializeOnce(
   fn: (run: LockHandle) => Promise<void> | void,
   options: InitializeOptions = {},
 ): Promise<boolean> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(func(), fn, "the function of an initialization");
   check(OPTIONS, options);
   const { signal, timeoutMs, expireAfter: ttl } = options;
@@ -56,13 +56,13 @@ export async function initializeOnce(
   if (marker.length === 0) throw malformedRequest("an initialization needs a name");
   // Fail early. Otherwise only the write of the marker would fail, and each call would run the job again.
   if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
-  using bounds = new Bounds(client, { signal, timeoutMs });
+  using context = new ClientCallContext(client, { signal, timeoutMs });
   const isDone = async (): Promise<boolean> =>
-    (await bounds.persist((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
+    (await context.retry((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
 
   if (await isDone()) return false;
   for (;;) {
-    const lock = await acquireLockWithin(client, marker, bounds, options);
+    const lock = await acquireLockWithin(client, marker, context, options);
     lock.session.hasJob = true;
     let recording: Promise<boolean> | undefined;
     try {
@@ -78,7 +78,7 @@ export async function initializeOnce(
     }
     // In an outage, a caller that has given up waits only while the session is alive. The marker write is retried in
     // the background.
-    const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? bounds.until(recording) : recording));
+    const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? context.until(recording) : recording));
     return await Promise.race([recording, outage]).catch(throwAfterJob);
   }
 }
@@ -97,7 +97,7 @@ async function record(
   lock: LockHandle,
   ttl: number | undefined,
 ): Promise<boolean> {
-  using bounds = new Bounds(client, {});
+  using context = new ClientCallContext(client, {});
   const mine = String(lock.fencingToken);
   const write = (lease: LeaseId | undefined) => (call: WaitOptions) =>
     client
@@ -107,8 +107,8 @@ async function record(
       .else(op.get(marker))
       .commit();
   for (;;) {
-    const lease = ttl === undefined ? ttl : (await bounds.persist((call) => client.lease.grant(ttl, call))).id;
-    const written = await bounds.persist(write(lease)).catch((error: unknown) => {
+    const lease = ttl === undefined ? ttl : (await context.retry((call) => client.lease.grant(ttl, call))).id;
+    const written = await context.retry(write(lease)).catch((error: unknown) => {
       // The new lease has expired during an outage.
       if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
     });

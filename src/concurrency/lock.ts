@@ -1,15 +1,15 @@
 import { onceAborted } from "../base/abort.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { check, type Fields, func, object, type Shape, textOrBytes } from "../base/validate.ts";
+import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { createdAt, isQueueKeyLost } from "../lock-queue/queue.ts";
 import type { Compare } from "../protocol/requests.ts";
-import { Bounds, clientShape, isTemporary, type WaitOptions } from "./call-context.ts";
+import { ClientCallContext, clientSchema, isRetryable, type WaitOptions } from "./call-context.ts";
 import { Election } from "./election.ts";
 import { Mutex } from "./mutex.ts";
-import { Session, ttlShape } from "./session.ts";
+import { Session, ttlSchema } from "./session.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -28,12 +28,12 @@ export interface LeadershipOptions extends LockOptions {
   readonly value?: string | Uint8Array | undefined;
 }
 
-export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: ttlShape };
-export const LOCK_OPTIONS: Shape<LockOptions> = object(LOCK_FIELDS);
-const LEAD_OPTIONS: Shape<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
+export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: ttlSchema };
+export const LOCK_OPTIONS: Schema<LockOptions> = object(LOCK_FIELDS);
+const LEAD_OPTIONS: Schema<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
 export const TTL = 10;
 /** The backoff before `withLeadership` reruns a job that has failed. */
-const LOST_PAUSE_MS = 100;
+const RERUN_BACKOFF_MS = 100;
 
 const waitOf = ({ signal, timeoutMs }: LockOptions): WaitOptions => ({ signal, timeoutMs });
 
@@ -65,22 +65,22 @@ export class LockHandle implements AsyncDisposable {
    * @internal
    */
   isReleased: boolean = false;
-  readonly #turn: Mutex | Election;
+  readonly #primitive: Mutex | Election;
   readonly #abort = new AbortController();
   #isGivenUp = false;
   #isLost = false;
 
   /** @internal */
-  constructor(turn: Mutex | Election, signal: AbortSignal | undefined) {
-    this.#turn = turn;
-    this.session = turn.session;
-    this.fencingToken = turn.fencingToken!;
+  constructor(primitive: Mutex | Election, signal: AbortSignal | undefined) {
+    this.#primitive = primitive;
+    this.session = primitive.session;
+    this.fencingToken = primitive.fencingToken!;
     this.signal = this.#abort.signal;
     // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
-    const forget = onceAborted(signal, () => this.#abort.abort(signal?.reason));
-    const held = turn.signal;
+    const unsubscribe = onceAborted(signal, () => this.#abort.abort(signal?.reason));
+    const held = primitive.signal;
     onceAborted(held, () => {
-      forget();
+      unsubscribe();
       this.#isLost = !this.#isGivenUp;
       this.#abort.abort(held.reason);
     });
@@ -92,27 +92,27 @@ export class LockHandle implements AsyncDisposable {
    * @internal
    */
   get isLost(): boolean {
-    return this.#turn.signal.aborted && this.#isLost;
+    return this.#primitive.signal.aborted && this.#isLost;
   }
 
   /**
    * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
    * writes.
    */
-  readonly isOwner = (): Compare => createdAt(this.#turn.key, this.fencingToken);
+  readonly isOwner = (): Compare => createdAt(this.#primitive.key, this.fencingToken);
 
   /**
    * Throws `SESSION_LOST` if the lock or the leadership may be lost. It also throws after `release`. It checks the
    * clock and sends no request, so it is cheap, and it is correct even if the event loop was blocked. Call it before
    * each step of long work.
    */
-  readonly assertHeld = (): void => this.#turn.assertHeld();
+  readonly assertHeld = (): void => this.#primitive.assertHeld();
 
   /** Releases the lock or the leadership. Returns whether it was still held. Throws the errors of `Mutex.unlock`. */
   async release(): Promise<boolean> {
     const wasHeld = this.#giveUp();
     try {
-      const hadKey = await (this.#turn instanceof Mutex ? this.#turn.unlock() : this.#turn.resign());
+      const hadKey = await (this.#primitive instanceof Mutex ? this.#primitive.unlock() : this.#primitive.resign());
       this.isReleased ||= hadKey;
       return hadKey;
     } catch (error) {
@@ -134,7 +134,7 @@ export class LockHandle implements AsyncDisposable {
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */
   #giveUp(): boolean {
-    const wasHeld = !this.#turn.signal.aborted;
+    const wasHeld = !this.#primitive.signal.aborted;
     this.#isGivenUp = true;
     // Another process takes over as soon as the key is deleted, so stop the work before that.
     this.#abort.abort(new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" }));
@@ -143,28 +143,28 @@ export class LockHandle implements AsyncDisposable {
 }
 
 /**
- * Opens a session, and waits for the lock or the leadership. If the session or its key is lost during the wait, `take`
+ * Opens a session, and waits for the lock or the leadership. If the session or its key is lost during the wait, `acquire`
  * starts over with a new session, because no work relies on the old one yet.
  */
-async function take(
+async function acquire(
   client: ClientView,
-  bounds: Bounds,
+  context: ClientCallContext,
   { ttl = TTL, signal }: LockOptions,
   enter: (session: Session, wait: WaitOptions) => Promise<Mutex | Election>,
 ): Promise<LockHandle> {
   for (;;) {
     // A lost response may leak a lease. It is not renewed, so it expires by itself.
-    const session = await bounds.persist((call) => Session.open(client, { ttl, ...call }));
+    const session = await context.retry((call) => Session.open(client, { ttl, ...call }));
     try {
-      const turn = await enter(session, { signal: bounds.signal });
+      const primitive = await enter(session, { signal: context.signal });
       // A slow response may have used up the TTL.
-      turn.assertHeld();
-      return new LockHandle(turn, signal);
+      primitive.assertHeld();
+      return new LockHandle(primitive, signal);
     } catch (error) {
       // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
-      if (bounds.ended !== undefined) session.orphan();
+      if (context.ended !== undefined) session.orphan();
       await session[Symbol.asyncDispose]();
-      if (bounds.ended !== undefined) throw forCaller(bounds.ended);
+      if (context.ended !== undefined) throw forCaller(context.ended);
       if (!isQueueKeyLost(error)) throw forCaller(error);
     }
   }
@@ -174,12 +174,12 @@ async function take(
 export function acquireLockWithin(
   client: ClientView,
   name: string | Uint8Array,
-  bounds: Bounds,
+  context: ClientCallContext,
   options: LockOptions,
 ): Promise<LockHandle> {
   // The caller may modify its bytes before the session is open.
   const own = bytesOf(name, "name of a lock");
-  return take(client, bounds, options, async (session, wait) => {
+  return acquire(client, context, options, async (session, wait) => {
     const mutex = new Mutex(session, own);
     await mutex.lock(wait);
     return mutex;
@@ -206,10 +206,10 @@ export async function acquireLock(
   name: string | Uint8Array,
   options: LockOptions = {},
 ): Promise<LockHandle> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
-  using bounds = new Bounds(client, waitOf(options));
-  return await acquireLockWithin(client, name, bounds, options);
+  using context = new ClientCallContext(client, waitOf(options));
+  return await acquireLockWithin(client, name, context, options);
 }
 
 /**
@@ -230,7 +230,7 @@ export async function withLock<T>(
   fn: (lock: LockHandle) => Promise<T> | T,
   options: LockOptions = {},
 ): Promise<T> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(func(), fn, "the function under a lock");
   await using lock = await acquireLock(client, name, options);
   lock.session.hasJob = true;
@@ -263,20 +263,20 @@ export async function withLeadership<T>(
   fn: (leadership: LockHandle) => Promise<T> | T,
   options: LeadershipOptions = {},
 ): Promise<T> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(func(), fn, "the function of a leader");
   check(LEAD_OPTIONS, options);
   const { signal } = options;
   const [own, value] = [bytesOf(name, "name of an election"), bytesOf(options.value ?? "", "value")];
   const campaign = async (): Promise<LockHandle> => {
-    using bounds = new Bounds(client, waitOf(options));
-    return await take(client, bounds, options, async (session, wait) => {
+    using context = new ClientCallContext(client, waitOf(options));
+    return await acquire(client, context, options, async (session, wait) => {
       const election = new Election(session, own);
       await election.campaign(value, wait);
       return election;
     });
   };
-  using outages = new Bounds(client, { signal });
+  using outages = new ClientCallContext(client, { signal });
   for (let hasRun = false; ; hasRun = true) {
     await using leadership = await (hasRun ? campaign().catch(throwAfterJob) : campaign());
     leadership.session.hasJob = true;
@@ -289,10 +289,10 @@ export async function withLeadership<T>(
     } catch (error) {
       if (signal?.aborted === true) throw error;
       const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
-      const mayRunAgain = (isLost && !leadership.isReleased) || isTemporary(error, client);
+      const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
       if (!mayRunAgain) throw error;
       // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
-      await outages.pause(LOST_PAUSE_MS);
+      await outages.pause(RERUN_BACKOFF_MS);
     }
   }
 }

@@ -8,8 +8,8 @@ import { createdAt } from "../lock-queue/queue.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare } from "../protocol/requests.ts";
 import type { WaitOptions } from "./call-context.ts";
-import { Standing } from "./contender.ts";
-import { type Session, sessionShape } from "./session.ts";
+import { Contender } from "./contender.ts";
+import { type Session, sessionSchema } from "./session.ts";
 
 /**
  * A distributed lock, identified by its name. Sessions wait for it in a FIFO queue, and the first session holds it. If
@@ -40,15 +40,15 @@ export class Mutex extends Printable {
    * `4312@web-7`.
    */
   readonly key: Uint8Array;
-  readonly #standing: Standing;
+  readonly #contender: Contender;
 
   /** Writes nothing yet: `lock()` acquires the lock. Throws `INVALID_REQUEST` if the name is empty. */
   constructor(session: Session, name: string | Uint8Array) {
     super();
-    check(sessionShape, session, "session");
+    check(sessionSchema, session, "session");
     this.session = session;
-    this.#standing = new Standing(session, name, "lock");
-    this.key = this.#standing.queueKey.key;
+    this.#contender = new Contender(session, name, "lock");
+    this.key = this.#contender.queueKey.key;
   }
 
   /**
@@ -56,12 +56,12 @@ export class Mutex extends Printable {
    * detect a lost lock.
    */
   get fencingToken(): Revision | undefined {
-    return this.#standing.fencingToken;
+    return this.#contender.fencingToken;
   }
 
   /** The header of the response that confirmed that this session holds the lock. */
   get header(): ResponseHeader | undefined {
-    return this.#standing.header;
+    return this.#contender.header;
   }
 
   /**
@@ -70,12 +70,12 @@ export class Mutex extends Printable {
    * acquisition has a new signal, so read it after `lock()`. While the lock is not held, the signal is aborted.
    */
   get signal(): AbortSignal {
-    return this.#standing.signal;
+    return this.#contender.signal;
   }
 
   /** Throws the reason of `signal` if the lock may be lost. It checks the clock, and sends no request. */
   assertHeld(): void {
-    this.#standing.assertHeld();
+    this.#contender.assertHeld();
   }
 
   /**
@@ -108,8 +108,8 @@ export class Mutex extends Printable {
    */
   async unlock(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
-    if (this.#standing.isEntering) throw new StoreError("LOCK_RELEASED");
-    const had = await this.#standing.leave(options);
+    if (this.#contender.isEntering) throw new StoreError("LOCK_RELEASED");
+    const had = await this.#contender.leave(options);
     if (had === undefined) throw new StoreError("LOCK_RELEASED");
     return had;
   }
@@ -125,9 +125,9 @@ export class Mutex extends Printable {
   }
 
   #enter(options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
-    if (this.#standing.isEntering) {
+    if (this.#contender.isEntering) {
       throw malformedRequest("an earlier lock() on this Mutex still waits: give each task its own Session and Mutex");
     }
-    return this.#standing.enter(encodeUtf8(this.session.holder), options, how);
+    return this.#contender.enter(encodeUtf8(this.session.holder), options, how);
   }
 }

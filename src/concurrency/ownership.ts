@@ -26,9 +26,9 @@ export class Ownership {
   readonly #key: Uint8Array;
   readonly #abort = new AbortController();
   readonly #stopFollowing: () => void;
-  readonly #forgetSession: (() => void) | undefined;
+  readonly #unsubscribeSession: (() => void) | undefined;
   #deadline = 0;
-  #overdue: Timer | undefined;
+  #deadlineTimer: Timer | undefined;
 
   constructor(session: Session, key: Uint8Array, token: Revision, { revision, sentAt }: Confirmation) {
     this.token = token;
@@ -43,7 +43,7 @@ export class Ownership {
       lost: () => this.deleted(),
     });
     const { signal } = session;
-    this.#forgetSession = onceAborted(signal, () => this.end(signal.reason));
+    this.#unsubscribeSession = onceAborted(signal, () => this.end(signal.reason));
   }
 
   /** Also checks the clock, because after a process pause the timers may not have fired yet. */
@@ -65,9 +65,9 @@ export class Ownership {
 
   /** Only the first call has an effect. */
   end(reason: StoreError): void {
-    this.#overdue?.cancel();
+    this.#deadlineTimer?.cancel();
     this.#stopFollowing();
-    this.#forgetSession?.();
+    this.#unsubscribeSession?.();
     this.#abort.abort(reason);
   }
 
@@ -75,8 +75,8 @@ export class Ownership {
     const { client, ttl } = this.#session;
     const { clock } = client.host;
     this.#deadline = sentAt + ttl * 1_000;
-    this.#overdue?.cancel();
-    this.#overdue = clock.after(this.#deadline - clock.now(), () => this.#expire());
+    this.#deadlineTimer?.cancel();
+    this.#deadlineTimer = clock.after(this.#deadline - clock.now(), () => this.#expire());
   }
 
   #expire(): void {

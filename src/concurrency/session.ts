@@ -3,12 +3,12 @@ import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
-import { check, leading, object, type Shape, shape } from "../base/validate.ts";
-import { CALL, leaseShape, type RequestOptions } from "../client/kv.ts";
+import { check, firstArgument, object, type Schema, schema } from "../base/validate.ts";
+import { CALL, leaseSchema, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { clientShape } from "./call-context.ts";
+import { clientSchema } from "./call-context.ts";
 
 /** `signal` and `timeoutMs` apply to opening the session, not to its lifetime. */
 export interface SessionOptions extends RequestOptions {
@@ -24,12 +24,12 @@ export interface SessionOptions extends RequestOptions {
   readonly lease?: LeaseId | undefined;
 }
 
-export const ttlShape: Shape<number> = shape(
+export const ttlSchema: Schema<number> = schema(
   "a whole number of seconds from 1 on",
   (ttl) => Number.isSafeInteger(ttl) && Number(ttl) > 0,
 );
-const OPTIONS: Shape<SessionOptions> = object({ ...CALL, ttl: ttlShape, lease: leaseShape });
-export const sessionShape: Shape<Session> = leading("a session", "assertHeld", "orphan");
+const OPTIONS: Schema<SessionOptions> = object({ ...CALL, ttl: ttlSchema, lease: leaseSchema });
+export const sessionSchema: Schema<Session> = firstArgument("a session", "assertHeld", "orphan");
 
 const TTL = 60;
 
@@ -105,7 +105,7 @@ export class Session implements AsyncDisposable {
    * write.
    */
   static async open(client: ClientView, options: SessionOptions = {}): Promise<Session> {
-    check(clientShape, client, "client");
+    check(clientSchema, client, "client");
     check(OPTIONS, options);
     const { ttl = TTL, lease, signal, timeoutMs } = options;
     const call = { signal, timeoutMs };
@@ -126,7 +126,7 @@ export class Session implements AsyncDisposable {
 
   /** Aborts when the session is lost or closed. The reason is a `StoreError` with the code `SESSION_LOST`. */
   get signal(): AbortSignal {
-    this.#look();
+    this.#checkDeadline();
     return this.#abort.signal;
   }
 
@@ -140,7 +140,7 @@ export class Session implements AsyncDisposable {
    * it right before work that relies on the session.
    */
   assertHeld(): void {
-    this.#look();
+    this.#checkDeadline();
     if (this.#abort.signal.aborted) throw forCaller(this.#abort.signal.reason);
   }
 
@@ -180,7 +180,7 @@ export class Session implements AsyncDisposable {
   }
 
   /** Compares the deadline with the clock, because after a process pause the timers may not have fired yet. */
-  #look(): void {
+  #checkDeadline(): void {
     if (this.client.host.clock.now() >= this.deadline) this.#lose(undefined);
   }
 

@@ -1,7 +1,7 @@
 import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
-import { FAILURES, forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
-import { check, func, listOf, object, oneOf, positive, type Shape, textOrBytes } from "../base/validate.ts";
+import { ERRORS, forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
+import { check, func, listOf, object, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import {
   bytesOf,
   CALL,
@@ -18,7 +18,7 @@ import type { ClientView } from "../client/namespace.ts";
 import { compare, type Op, op } from "../client/txn.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, DeleteRangeRequest, PutRequest } from "../protocol/requests.ts";
-import { Bounds, clientShape, type WaitOptions } from "./call-context.ts";
+import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
 import { KeyTurn } from "./key-turns.ts";
 
 /**
@@ -30,7 +30,7 @@ import { KeyTurn } from "./key-turns.ts";
  */
 export type Isolation = "SerializableSnapshot" | "Serializable" | "RepeatableReads" | "ReadCommitted";
 
-const isolation: Shape<Isolation> = oneOf({
+const isolation: Schema<Isolation> = oneOf({
   SerializableSnapshot: true,
   Serializable: true,
   RepeatableReads: true,
@@ -49,7 +49,12 @@ export interface StmOptions extends WaitOptions {
   readonly maxAttempts?: number | undefined;
 }
 
-const OPTIONS: Shape<StmOptions> = object({ ...CALL, isolation, prefetch: listOf(textOrBytes), maxAttempts: positive });
+const OPTIONS: Schema<StmOptions> = object({
+  ...CALL,
+  isolation,
+  prefetch: listOf(textOrBytes),
+  maxAttempts: positive,
+});
 
 const MAX_ATTEMPTS = 50;
 const BACKOFF_MAX_MS = 500;
@@ -111,7 +116,7 @@ export async function stm<T>(
   apply: (tx: Stm) => Promise<T> | T,
   options: StmOptions = {},
 ): Promise<StmResponse<T>> {
-  check(clientShape, client, "client");
+  check(clientSchema, client, "client");
   check(func(), apply, "the function of an stm");
   check(OPTIONS, options);
   const { isolation = "SerializableSnapshot", prefetch = [], maxAttempts = MAX_ATTEMPTS, timeoutMs } = options;
@@ -123,8 +128,8 @@ export async function stm<T>(
       clock,
       names.map((name) => toByteString(prefix) + name),
     );
-  using bounds = new Bounds(client, options);
-  const call = { signal: bounds.signal, timeoutMs };
+  using context = new ClientCallContext(client, options);
+  const call = { signal: context.signal, timeoutMs };
   let known: Reads = new Map();
   let turnMs: number | undefined;
   let conflicts = 0;
@@ -132,17 +137,17 @@ export async function stm<T>(
   try {
     for (let attempts = 1; attempts <= maxAttempts; attempts++) {
       if (turn?.ready !== undefined) {
-        await bounds.until(turn.ready).catch(throwForCaller);
+        await context.until(turn.ready).catch(throwForCaller);
         known = new Map();
       }
       turn?.expireAfter(turnMs!);
-      bounds.throwIfEnded();
-      const begunAt = clock.now();
+      context.throwIfEnded();
+      const startedAt = clock.now();
       const attempt = new Attempt(client, isolation, call, known);
       const run = await attempt.run(first, apply).catch((error: unknown) => {
-        throw bounds.ended === undefined ? error : forCaller(bounds.ended);
+        throw context.ended === undefined ? error : forCaller(context.ended);
       });
-      turnMs ??= TURN_MS + 2 * (clock.now() - begunAt);
+      turnMs ??= TURN_MS + 2 * (clock.now() - startedAt);
       known = new Map();
       if (run !== undefined) {
         if (turn === undefined && attempt.mayConflict) {
@@ -151,14 +156,14 @@ export async function stm<T>(
           // Another call of this process is about to change these keys, so this commit would fail, or make that one fail.
           else if (attempts < maxAttempts) continue;
         }
-        const committed = await attempt.commit().catch((error: unknown) => throwCommitError(error, bounds));
+        const committed = await attempt.commit().catch((error: unknown) => throwCommitError(error, context));
         if (committed.succeeded) return { header: committed.header, result: run.result, attempts };
         // The first retry starts immediately, with the keys that the failed commit has read.
         if (conflicts === 0) known = committed.read;
       }
       turn?.[Symbol.dispose]();
       if (conflicts > 0 && attempts < maxAttempts) {
-        await bounds.pause(random.next() * Math.min(BACKOFF_MAX_MS, (clock.now() - begunAt + 1) * 2 ** conflicts));
+        await context.pause(random.next() * Math.min(BACKOFF_MAX_MS, (clock.now() - startedAt + 1) * 2 ** conflicts));
       }
       conflicts += 1;
       turn = turnOn(attempt.keys);
@@ -169,7 +174,7 @@ export async function stm<T>(
   throw tooManyConflicts(maxAttempts);
 }
 
-function throwCommitError(error: unknown, { ended }: Bounds): never {
+function throwCommitError(error: unknown, { ended }: ClientCallContext): never {
   if (!StoreError.is(error)) throw error;
   // "applied" says that the transaction ran, but its conditions may have failed. Then nothing was written.
   const outcome = error.outcome === "applied" ? "unknown" : error.outcome;
@@ -180,7 +185,7 @@ function throwCommitError(error: unknown, { ended }: Bounds): never {
 
 function tooManyConflicts(attempts: number): StoreError {
   const why = `others changed its keys during each of ${attempts} attempts: use a lock, or raise maxAttempts`;
-  const message = `${FAILURES.TOO_MANY_CONFLICTS.message}: ${why}`;
+  const message = `${ERRORS.TOO_MANY_CONFLICTS.message}: ${why}`;
   return new StoreError("TOO_MANY_CONFLICTS", { message, details: { attempts } });
 }
 
@@ -217,7 +222,7 @@ class Attempt implements Stm {
   /** Returns undefined if the snapshot was compacted in the meantime, even if the function caught that error. */
   async run<T>(prefetch: readonly string[], apply: (tx: Stm) => Promise<T> | T): Promise<{ result: T } | undefined> {
     try {
-      if (prefetch.length > 0) await this.#begin(prefetch);
+      if (prefetch.length > 0) await this.#startRead(prefetch);
       const result = await apply(this);
       if (!this.#isCompacted) return { result };
     } catch (error) {
@@ -273,12 +278,12 @@ class Attempt implements Stm {
   }
 
   async #read(name: string): Promise<StoredKeyValue | undefined> {
-    await (this.#reading.get(name) ?? this.#begin([name]));
+    await (this.#reading.get(name) ?? this.#startRead([name]));
     return this.#reads.get(name)!.kvs[0];
   }
 
   /** Reads keys in one round trip. */
-  #begin(names: readonly string[]): Promise<void> {
+  #startRead(names: readonly string[]): Promise<void> {
     const reading = this.#load(names).catch((error: unknown) => {
       for (const name of names) this.#reading.delete(name);
       this.#isCompacted ||= StoreError.is(error, "COMPACTED");

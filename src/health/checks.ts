@@ -35,7 +35,7 @@ export type FindingId =
   | "TwoVoters"
   | "Releases";
 
-export interface Finding {
+export interface HealthIssue {
   readonly id: FindingId;
   /** "critical": the cluster rejects writes or soon will, or returns wrong data. */
   readonly severity: "critical" | "warning";
@@ -51,13 +51,13 @@ export interface Finding {
 }
 
 /** A member that has responded. */
-interface Answering extends MemberStats {
+interface Responding extends MemberStats {
   readonly now: Stats;
 }
 
 interface Cluster {
   readonly all: readonly MemberStats[];
-  readonly answering: readonly Answering[];
+  readonly responding: readonly Responding[];
   readonly revision: number;
 }
 
@@ -65,20 +65,20 @@ interface Case {
   readonly member?: MemberStats | undefined;
   readonly command: string;
   /** The command must run on the member's machine. */
-  readonly isThere?: boolean;
+  readonly runOnMember?: boolean;
   /** Values for other placeholders in the description, such as `{other}`. */
-  readonly words?: Readonly<Record<string, string>>;
+  readonly placeholders?: Readonly<Record<string, string>>;
 }
 
-export interface Row {
-  readonly severity: Finding["severity"];
+export interface HealthCheck {
+  readonly severity: HealthIssue["severity"];
   /** The threshold, in the unit of the Prometheus alert's expression. */
   readonly limit: number;
   /** `{member}` and `{cluster}` are replaced by names. */
   readonly text: string;
   readonly action: string;
   /** The metrics do not show this issue, so it has no alert. */
-  readonly isUnseen?: true;
+  readonly hasNoAlert?: true;
   readonly find: (cluster: Cluster, limit: number) => readonly Case[];
 }
 
@@ -90,14 +90,14 @@ const RESTART = "systemctl restart quorate";
 /** Builds a `find` that returns one case for each responding member for which `is` returns true. */
 function each(
   is: (now: Stats, limit: number) => boolean,
-  command: string | ((member: Answering, cluster: Cluster) => string),
-  isThere: boolean = true,
-): Row["find"] {
+  command: string | ((member: Responding, cluster: Cluster) => string),
+  runOnMember: boolean = true,
+): HealthCheck["find"] {
   return (cluster, limit) =>
-    cluster.answering
+    cluster.responding
       .filter(({ now }) => is(now, limit))
       .map((member) => ({
-        ...{ member, isThere },
+        ...{ member, runOnMember },
         command: typeof command === "string" ? command : command(member, cluster),
       }));
 }
@@ -108,13 +108,13 @@ function once(is: boolean, command: string, rest: Omit<Case, "command"> = {}): r
 }
 
 /** Ordered by severity, worst first. */
-export const FINDINGS: Readonly<Record<FindingId, Row>> = {
+export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
   ClusterDown: {
     severity: "critical",
     limit: 0,
     text: "no member of {cluster} answers",
     action: "Start the members. If they run, look at the network and their certificates.",
-    find: ({ answering }) => once(answering.length === 0, START),
+    find: ({ responding: answering }) => once(answering.length === 0, START),
   },
   NoLeader: {
     severity: "critical",
@@ -122,7 +122,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "{cluster} has no leader: nobody can write",
     action:
       "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone",
-    find: ({ all, answering }) => {
+    find: ({ all, responding: answering }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
       const isLost = 2 * voters.filter(({ now }) => now !== undefined).length <= voters.length;
@@ -135,7 +135,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "{member} has another state hash than the other members, so its data may differ",
     action:
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
-    find: ({ answering }) =>
+    find: ({ responding: answering }) =>
       answering.flatMap((member) => {
         // As in Raft, learners have no vote.
         const voters = answering.filter((one) => !one.member.isLearner);
@@ -191,14 +191,14 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     find: ({ all }) =>
       all
         .filter(({ now, member }) => now === undefined && member.name !== "")
-        .map((member) => ({ member, isThere: true, command: START })),
+        .map((member) => ({ member, runOnMember: true, command: START })),
   },
   Unstarted: {
     severity: "warning",
     limit: 0,
     text: "{member} was added and has never run",
     action: "Start it with `join`, or remove it. Until then it counts for the majority.",
-    isUnseen: true,
+    hasNoAlert: true,
     find: ({ all }) =>
       all
         .filter(({ member }) => member.name === "")
@@ -210,7 +210,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "{cluster} changed its leader more than once in an hour",
     action:
       "An upgrade does this too. Otherwise look for slow disks, lost packets, and members that are short of processor time.",
-    find: ({ answering }, limit) =>
+    find: ({ responding: answering }, limit) =>
       once(Math.max(0, ...answering.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
   },
   SlowDisk: {
@@ -245,7 +245,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     // Members do not respond at the same instant, so a small delay can look like many revisions. Report a member only
     // if it is also behind the revision that another member had a minute ago.
     find: (cluster, limit) => {
-      const minuteAgo = Math.max(0, ...cluster.answering.map(({ now }) => now.revisionMinuteAgo));
+      const minuteAgo = Math.max(0, ...cluster.responding.map(({ now }) => now.revisionMinuteAgo));
       const isBehind = ({ revision }: Stats): boolean => revision < minuteAgo && cluster.revision - revision > limit;
       return each(isBehind, RESTART)(cluster, limit);
     },
@@ -255,7 +255,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0.001,
     text: "more than one lease renewal in a thousand fails in {cluster}",
     action: "Clients lose locks and sessions. Look at the leader, and for clients that renew too late.",
-    find: ({ answering }, limit) => {
+    find: ({ responding: answering }, limit) => {
       const failed = answering.reduce((sum, { now }) => sum + now.leaseRenewalFailures5m, 0);
       const renewed = answering.reduce((sum, { now }) => sum + now.leaseRenewals5m, 0);
       return once(isAbove(failed, failed + renewed, limit), "quorate top");
@@ -276,13 +276,13 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 14,
     text: "the certificate that {member} shows to {shown_to} ends within 14 days",
     action: "Run `quorate certs init` again and copy the folders. Nothing has to restart.",
-    find: ({ all, answering }, limit) => {
+    find: ({ all, responding: answering }, limit) => {
       const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
       return answering.flatMap((member) => {
         const { time, clientCertificateExpiresAt: clients, peerCertificateExpiresAt: peers } = member.now;
         return Object.entries({ clients, peers })
-          .filter(([, endsAt]) => endsAt > 0 && endsAt - time < limit * DAY_MS)
-          .map(([whom]) => ({ member, command, words: { shown_to: whom } }));
+          .filter(([, expiresAt]) => expiresAt > 0 && expiresAt - time < limit * DAY_MS)
+          .map(([audience]) => ({ member, command, placeholders: { shown_to: audience } }));
       });
     },
   },
@@ -294,7 +294,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
       "Run `systemctl status quorate-backup` to see why. If the cluster has users, the backup needs one with the role root.",
     // Members forget earlier backups when they restart, and some clusters need none. So report only that backups have
     // stopped.
-    find: ({ answering }, limit) => {
+    find: ({ responding: answering }, limit) => {
       const last = Math.max(0, ...answering.map(({ now }) => now.lastBackupAt ?? 0));
       const isOld = answering.some(({ now }) => now.time - last > limit * 1_000);
       return once(last > 0 && isOld, "quorate snapshot save backup.snap");
@@ -306,12 +306,12 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "the clocks of {cluster} differ by more than a second",
     action:
       "Let each machine set its clock by the network. Locks and leases do not depend on it, but certificates and logs do.",
-    find: ({ answering }, limit) => {
+    find: ({ responding: answering }, limit) => {
       const ahead = answering.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
       const middle = ahead[ahead.length >> 1] ?? 0;
       const far = answering.filter(({ clockAheadMs }) => Math.abs(clockAheadMs - middle) > limit * 1_000);
       const [member] = far;
-      return once(member !== undefined, "timedatectl set-ntp true", { member, isThere: true });
+      return once(member !== undefined, "timedatectl set-ntp true", { member, runOnMember: true });
     },
   },
   OneAddress: {
@@ -319,14 +319,16 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0,
     text: "{member} has the same address for clients as {other}",
     action: "Give each member an address of its own (advertiseClientUrl), or clients reach only one of the two.",
-    isUnseen: true,
+    hasNoAlert: true,
     find: ({ all }) =>
       all.flatMap((member, i) => {
         const isSame = (other: MemberStats): boolean =>
           other.member.clientUrls.some((url) => member.member.clientUrls.includes(url));
         const other = all.slice(0, i).find(isSame);
         const command = `quorate server --name ${member.member.name} --advertise-client-url https://$(hostname -f):7400`;
-        return other === undefined ? [] : [{ member, isThere: true, command, words: { other: nameOf(other) } }];
+        return other === undefined
+          ? []
+          : [{ member, runOnMember: true, command, placeholders: { other: nameOf(other) } }];
       }),
   },
   Apart: {
@@ -334,15 +336,22 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0,
     text: "{member} has no connection to {other}",
     action: "Look at the network and the firewall between the two. If the third member fails, nobody can write.",
-    isUnseen: true,
-    find: ({ answering }) =>
+    hasNoAlert: true,
+    find: ({ responding: answering }) =>
       answering.flatMap((member) =>
         member.peers.flatMap(({ id, isConnected }) => {
           const other = answering.find((one) => one.member.id === id);
           // Both members lack this connection. Report it once.
           if (isConnected || other === undefined || member.member.id > id) return [];
           const { hostname, port } = addressOf(other.member.peerUrls[0]);
-          return [{ member, isThere: true, command: `nc -vz ${hostname} ${port}`, words: { other: nameOf(other) } }];
+          return [
+            {
+              member,
+              runOnMember: true,
+              command: `nc -vz ${hostname} ${port}`,
+              placeholders: { other: nameOf(other) },
+            },
+          ];
         }),
       ),
   },
@@ -352,7 +361,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     text: "{member} often hears nothing more from another member soon after they have connected",
     action:
       "If only small values can be written, packets above a certain size get lost. Then give the network device a smaller MTU, as a tunnel on the way needs it.",
-    isUnseen: true,
+    hasNoAlert: true,
     find: each((now, limit) => now.silentPeers > limit, "ip link set dev eth0 mtu 1280"),
   },
   TwoVoters: {
@@ -360,7 +369,7 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0,
     text: "{cluster} has two members with a vote: if one fails, nobody can write",
     action: "Add a third member.",
-    isUnseen: true,
+    hasNoAlert: true,
     find: ({ all }) =>
       once(
         all.filter(({ member }) => !member.isLearner).length === 2,
@@ -372,16 +381,16 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
     limit: 0,
     text: "{member} runs release {its}, and others run {newest}",
     action: "Finish the upgrade, one member after the other.",
-    isUnseen: true,
-    find: ({ answering }) => {
+    hasNoAlert: true,
+    find: ({ responding: answering }) => {
       // If two builds have the same release, the member that started last has the newer one.
-      const byBuild = (a: Answering, b: Answering): number =>
+      const byBuild = (a: Responding, b: Responding): number =>
         byRelease(a.version, b.version) || a.now.startedAt - b.now.startedAt;
       const newest = [...answering].sort(byBuild).at(-1)?.version ?? "";
       return answering
         .filter(({ version }) => version !== newest)
         .map((member) => ({
-          ...{ member, isThere: true, words: { its: member.version, newest } },
+          ...{ member, runOnMember: true, placeholders: { its: member.version, newest } },
           command: `npm install -g quorate@${releaseOf(newest)} && ${RESTART}`,
         }));
     },
@@ -390,25 +399,26 @@ export const FINDINGS: Readonly<Record<FindingId, Row>> = {
 
 /**
  * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
- * result of `client.stats()`. If no member has responded, `members` is empty, and `asked` lists the hosts that the
+ * result of `client.stats()`. If no member has responded, `members` is empty, and `triedHosts` lists the hosts that the
  * caller tried.
  */
-export function findings(members: readonly MemberStats[], asked: readonly string[] = []): Finding[] {
-  const answering = members.filter((one): one is Answering => one.now !== undefined);
-  const revision = Math.max(0, ...answering.map(({ now }) => now.revision));
-  const hosts = members.length > 0 ? members.flatMap(hostsOf) : asked;
+export function checkHealth(members: readonly MemberStats[], triedHosts: readonly string[] = []): HealthIssue[] {
+  const responding = members.filter((one): one is Responding => one.now !== undefined);
+  const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
+  const hosts = members.length > 0 ? members.flatMap(hostsOf) : triedHosts;
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
-  return (Object.entries(FINDINGS) as [FindingId, Row][]).flatMap(([id, { severity, limit, text, action, find }]) =>
-    find({ all: members, answering, revision }, limit).map(({ member, command, isThere, words = {} }) => {
-      const name = member === undefined ? undefined : nameOf(member);
-      const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...words };
-      return {
-        ...{ id, severity, member: name, action },
-        command: isLocal ? withoutSystemd(command, name, answering) : command,
-        on: isThere === true && !isLocal ? name : undefined,
-        text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
-      };
-    }),
+  return (Object.entries(HEALTH_CHECKS) as [FindingId, HealthCheck][]).flatMap(
+    ([id, { severity, limit, text, action, find }]) =>
+      find({ all: members, responding, revision }, limit).map(({ member, command, runOnMember, placeholders = {} }) => {
+        const name = member === undefined ? undefined : nameOf(member);
+        const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
+        return {
+          ...{ id, severity, member: name, action },
+          command: isLocal ? withoutSystemd(command, name, responding) : command,
+          on: runOnMember === true && !isLocal ? name : undefined,
+          text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
+        };
+      }),
   );
 }
 
@@ -423,9 +433,11 @@ export function agreeingQuorum(
 ): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
   const own = members.find(({ member }) => member.id === id)?.now;
   if (own === undefined) return undefined;
-  const answering = members.filter((one): one is Answering => one.now !== undefined && voters.includes(one.member.id));
+  const responding = members.filter(
+    (one): one is Responding => one.now !== undefined && voters.includes(one.member.id),
+  );
   for (const verdict of [true, false]) {
-    const side = answering.filter(({ now }) => isSame(now, own) === verdict);
+    const side = responding.filter(({ now }) => isSame(now, own) === verdict);
     for (const one of side) {
       const group = side.filter(({ now }) => isSame(now, one.now) === true).map(({ member }) => member.id);
       if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
@@ -443,19 +455,19 @@ function isSame(one: Partial<Stats>, other: Partial<Stats>): boolean | undefined
 }
 
 /** `quorate cluster` runs all members on one machine, without systemd. */
-function withoutSystemd(command: string, name: string | undefined, answering: readonly Answering[]): string {
+function withoutSystemd(command: string, name: string | undefined, responding: readonly Responding[]): string {
   if (command === START) {
-    if (answering.length === 0) return "quorate cluster";
-    const start = answering.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
-    return start?.command ?? typed("quorate status", answering);
+    if (responding.length === 0) return "quorate cluster";
+    const start = responding.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
+    return start?.command ?? withOwnCommand("quorate status", responding);
   }
   const [first = ""] = command.split(` && ${RESTART}`);
-  return typed(first.includes("systemctl") ? "quorate top" : first, answering);
+  return withOwnCommand(first.includes("systemctl") ? "quorate top" : first, responding);
 }
 
 /** Replaces `quorate` with the command by which it is invoked on the members' machine. */
-function typed(command: string, answering: readonly Answering[]): string {
-  const own = answering.find(({ ownCommand }) => ownCommand !== undefined)?.ownCommand ?? "quorate";
+function withOwnCommand(command: string, responding: readonly Responding[]): string {
+  const own = responding.find(({ ownCommand }) => ownCommand !== undefined)?.ownCommand ?? "quorate";
   return command.replace(/^quorate\b/, own);
 }
 

@@ -160,7 +160,7 @@ export function withNames(names: readonly string[], values: readonly number[]): 
 }
 
 /** Converts the arrays of numbers in a response to objects with named fields. */
-export function named({ members }: StatsResult): MemberStats[] {
+export function decodeMemberStats({ members }: StatsResult): MemberStats[] {
   return members.map(({ figures, now, samples, ...rest }) => ({
     ...rest,
     now: now.length === 0 ? undefined : withNames(figures, now),

@@ -12,19 +12,19 @@ import { compareBytes, concatBytes, EMPTY } from "../base/bytes.ts";
 import type { KeyRecords } from "./key-records.ts";
 
 /** A node splits when it has this many names. */
-const FULL = 256;
+const NODE_CAPACITY = 256;
 /**
  * Up to this many new keys are inserted one by one into a sorted leaf, because sorting would compare all its keys
  * again.
  */
-const FEW = 16;
+const INSERTION_SORT_MAX = 16;
 /**
  * Sorting a whole leaf of names longer than this would block the event loop. So each insert of such a name sorts the
  * leaf first.
  */
 const LONG_NAME = 1_000;
 /**
- * Bytes in a mark. A byte becomes a digit from 1 to 256, and 0 means that the name has ended. A mark times `FULL` is a
+ * Bytes in a mark. A byte becomes a digit from 1 to 256, and 0 means that the name has ended. A mark times `NODE_CAPACITY` is a
  * safe integer.
  */
 const DIGITS = 5;
@@ -33,8 +33,8 @@ const BASE = 257;
 class Leaf {
   /** The common prefix of all names in the leaf. */
   shared: Uint8Array;
-  readonly marks = new Float64Array(FULL);
-  readonly keys = new Uint32Array(FULL);
+  readonly marks = new Float64Array(NODE_CAPACITY);
+  readonly keys = new Uint32Array(NODE_CAPACITY);
   count = 0;
   /** The number of leading keys that are sorted. */
   ordered = 0;
@@ -103,12 +103,12 @@ class InnerNode {
 type TreeNode = Leaf | InnerNode;
 
 /** The result of a split: the keys from `bound` on have moved into the new `node`. */
-interface Upper {
+interface Split {
   readonly bound: Uint8Array;
   readonly node: TreeNode;
 }
 
-export class KeyOrder {
+export class BTree {
   readonly #records: KeyRecords;
   #root: TreeNode = new Leaf(EMPTY);
 
@@ -128,14 +128,14 @@ export class KeyOrder {
   /** At most `max` keys of [low, high), ascending. Without `high`, up to the last key. */
   page(low: Uint8Array, high: Uint8Array | undefined, max: number): number[] {
     const page: number[] = [];
-    this.#gather(this.#root, low, high, max, page);
+    this.#collect(this.#root, low, high, max, page);
     return page;
   }
 
-  #insert(node: TreeNode, key: number, name: Uint8Array): Upper | undefined {
+  #insert(node: TreeNode, key: number, name: Uint8Array): Split | undefined {
     if (node instanceof Leaf) {
       this.#append(node, key, name);
-      return node.count < FULL ? undefined : this.#splitLeaf(node);
+      return node.count < NODE_CAPACITY ? undefined : this.#splitLeaf(node);
     }
     const at = node.childOf(name);
     const upper = this.#insert(node.children[at]!, key, name);
@@ -146,11 +146,11 @@ export class KeyOrder {
     const common = sharedBytes(shared, upper.bound);
     if (common < shared.length) node.mark();
     else marks.splice(at, 0, markOf(upper.bound, common));
-    return bounds.length < FULL ? undefined : splitInner(node);
+    return bounds.length < NODE_CAPACITY ? undefined : splitInner(node);
   }
 
   #append(leaf: Leaf, key: number, name: Uint8Array): void {
-    if (name.length > LONG_NAME) this.#inOrder(leaf);
+    if (name.length > LONG_NAME) this.#sort(leaf);
     const common = sharedBytes(leaf.shared, name);
     if (common < leaf.shared.length) this.#mark(leaf, common);
     const { marks, keys, count } = leaf;
@@ -163,26 +163,26 @@ export class KeyOrder {
     leaf.put(count, key, mark);
   }
 
-  #splitLeaf(leaf: Leaf): Upper {
+  #splitLeaf(leaf: Leaf): Split {
     const { marks, keys } = leaf;
-    const last = FULL - 1;
+    const last = NODE_CAPACITY - 1;
     // The keys arrived in ascending order, so more will probably follow. Leave this leaf full.
-    if (leaf.ordered === FULL) {
+    if (leaf.ordered === NODE_CAPACITY) {
       const bound = this.#records.nameOf(keys[last]!);
       return { bound, node: leaf.split(last) };
     }
-    if (FULL - leaf.ordered > FEW) {
+    if (NODE_CAPACITY - leaf.ordered > INSERTION_SORT_MAX) {
       sortByMarks(leaf);
       leaf.ordered = 0;
-    } else this.#inOrder(leaf);
-    const cut = cutOf(marks);
+    } else this.#sort(leaf);
+    const cut = splitPointOf(marks);
     if (cut !== undefined) {
       const bound = boundBetween(leaf.shared, marks[cut - 1]!, marks[cut]!);
       return { bound, node: leaf.split(cut) };
     }
     // At least half of the names have the same mark. Sort by name, and then compute marks from later bytes.
-    this.#inOrder(leaf);
-    const node = leaf.split(FULL / 2);
+    this.#sort(leaf);
+    const node = leaf.split(NODE_CAPACITY / 2);
     for (const one of [leaf, node]) {
       const first = this.#records.nameOf(one.keys[0]!);
       this.#mark(one, sharedBytes(first, this.#records.nameOf(one.keys[one.count - 1]!)));
@@ -213,7 +213,7 @@ export class KeyOrder {
     return node.children.length === 0;
   }
 
-  #gather(
+  #collect(
     node: TreeNode,
     low: Uint8Array | undefined,
     high: Uint8Array | undefined,
@@ -221,23 +221,23 @@ export class KeyOrder {
     page: number[],
   ): void {
     if (node instanceof Leaf) {
-      this.#inOrder(node);
-      const from = low === undefined ? 0 : this.#placeOf(node, low);
-      const to = high === undefined ? node.count : this.#placeOf(node, high);
+      this.#sort(node);
+      const from = low === undefined ? 0 : this.#lowerBound(node, low);
+      const to = high === undefined ? node.count : this.#lowerBound(node, high);
       for (let i = from; i < to && page.length < max; i++) page.push(node.keys[i]!);
       return;
     }
     const from = low === undefined ? 0 : node.childOf(low);
     const to = high === undefined ? node.bounds.length : node.childOf(high);
     for (let i = from; i <= to && page.length < max; i++) {
-      this.#gather(node.children[i]!, i === from ? low : undefined, i === to ? high : undefined, max, page);
+      this.#collect(node.children[i]!, i === from ? low : undefined, i === to ? high : undefined, max, page);
     }
   }
 
-  #inOrder(leaf: Leaf): void {
+  #sort(leaf: Leaf): void {
     const { marks, keys, count, ordered } = leaf;
     if (ordered === count) return;
-    if (count - ordered > FEW) {
+    if (count - ordered > INSERTION_SORT_MAX) {
       sortByMarks(leaf);
       for (let from = 0, to = 1; from < count; from = to++) {
         while (to < count && marks[to] === marks[from]) to += 1;
@@ -248,23 +248,24 @@ export class KeyOrder {
       const newMarks = marks.slice(ordered, count);
       leaf.count = ordered;
       for (const [i, key] of newKeys.entries()) {
-        leaf.put(this.#placeOf(leaf, this.#records.nameOf(key)), key, newMarks[i]!);
+        leaf.put(this.#lowerBound(leaf, this.#records.nameOf(key)), key, newMarks[i]!);
       }
     }
     leaf.ordered = count;
   }
 
   /** The index of the first key that is not below `name`. The leaf must be sorted. */
-  #placeOf({ shared, marks, keys, count }: Leaf, name: Uint8Array): number {
+  #lowerBound({ shared, marks, keys, count }: Leaf, name: Uint8Array): number {
     return search(shared, marks, count, name, (at) => this.#records.compareTo(keys[at]!, name) < 0);
   }
 }
 
 /** Splits at the shortest bound of the middle half, so that names with a long common prefix stay together. */
-function splitInner(inner: InnerNode): Upper {
+function splitInner(inner: InnerNode): Split {
   const { bounds, children } = inner;
-  let cut = FULL / 2;
-  for (let i = FULL / 4; i < (3 * FULL) / 4; i++) if (bounds[i]!.length < bounds[cut]!.length) cut = i;
+  let cut = NODE_CAPACITY / 2;
+  for (let i = NODE_CAPACITY / 4; i < (3 * NODE_CAPACITY) / 4; i++)
+    if (bounds[i]!.length < bounds[cut]!.length) cut = i;
   const node = new InnerNode(bounds.splice(cut + 1), children.splice(cut + 1));
   const bound = bounds.pop()!;
   inner.mark();
@@ -297,21 +298,21 @@ function search(
 /** Keys with equal marks keep their order, because this reads no names. */
 function sortByMarks({ marks, keys, count }: Leaf): void {
   const places = new Float64Array(count);
-  for (let i = 0; i < count; i++) places[i] = marks[i]! * FULL + i;
+  for (let i = 0; i < count; i++) places[i] = marks[i]! * NODE_CAPACITY + i;
   places.sort();
   const old = keys.slice(0, count);
   for (let i = 0; i < count; i++) {
-    marks[i] = Math.floor(places[i]! / FULL);
-    keys[i] = old[places[i]! - marks[i]! * FULL]!;
+    marks[i] = Math.floor(places[i]! / NODE_CAPACITY);
+    keys[i] = old[places[i]! - marks[i]! * NODE_CAPACITY]!;
   }
 }
 
 /**
  * The index nearest to the middle whose mark differs from the one before. Undefined if the middle half is all equal.
  */
-function cutOf(marks: Float64Array): number | undefined {
-  for (let i = 1; i < FULL / 2; i++) {
-    const cut = FULL / 2 + (i % 2 === 0 ? -i : i - 1) / 2;
+function splitPointOf(marks: Float64Array): number | undefined {
+  for (let i = 1; i < NODE_CAPACITY / 2; i++) {
+    const cut = NODE_CAPACITY / 2 + (i % 2 === 0 ? -i : i - 1) / 2;
     if (marks[cut - 1] !== marks[cut]) return cut;
   }
   return undefined;

@@ -1,12 +1,12 @@
 /**
  * Lists the children of a prefix: the folders and keys directly below it. A separator, such as "/", ends the name of a
- * folder. The scan counts the keys of a folder up to `LEVEL_COUNT_MAX`, and then seeks to the first key after the
+ * folder. The scan counts the keys of a folder up to `FOLDER_COUNT_MAX`, and then seeks to the first key after the
  * folder. So a folder with a million keys costs no more than one with a thousand.
  */
 import type { Revision } from "../base/ids.ts";
-import { endOf, folderOf, LEVEL_ENTRIES_MAX, lowOf } from "../protocol/folders.ts";
+import { CHILD_ENTRIES_MAX, endOf, folderOf, lowOf } from "../protocol/folders.ts";
 import type { Span } from "../protocol/range.ts";
-import { LEVEL_COUNT_MAX } from "../protocol/range.ts";
+import { FOLDER_COUNT_MAX } from "../protocol/range.ts";
 import type { ChildrenRequest } from "../protocol/requests.ts";
 import type { ChildEntry, ChildrenResult } from "../protocol/responses.ts";
 import type { Store } from "./store.ts";
@@ -21,8 +21,8 @@ interface Folder {
   readonly end: Uint8Array | undefined;
 }
 
-/** Reads the keys of `spans`: the parts of `levelSpan` that the caller may read, ascending. */
-export function* level(
+/** Reads the keys of `spans`: the parts of `childrenSpan` that the caller may read, ascending. */
+export function* listChildren(
   store: Store,
   { prefix, separator, limit = 0 }: ChildrenRequest,
   at: number,
@@ -31,9 +31,9 @@ export function* level(
   budget: Budget,
 ): Slices<ChildrenResult> {
   const { keys } = store;
-  const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
+  const maxEntries = limit <= 0 ? CHILD_ENTRIES_MAX : Math.min(limit, CHILD_ENTRIES_MAX);
   const entries: ChildEntry[] = [];
-  let room = BYTES_MAX;
+  let bytesLeft = BYTES_MAX;
   let more = false;
   let folder: Folder | undefined;
   /** The next key to read, if the rest of a folder need not be counted. */
@@ -42,11 +42,11 @@ export function* level(
     const record = keys.findLive(key, at);
     if (record < 0) return true;
     if (folder !== undefined && (folder.end === undefined || keys.compareTo(key, folder.end) < 0)) {
-      if (folder.entry.count <= LEVEL_COUNT_MAX) folder.entry.count += 1;
-      if (folder.entry.count > LEVEL_COUNT_MAX) next = lowOf(folder.end);
+      if (folder.entry.count <= FOLDER_COUNT_MAX) folder.entry.count += 1;
+      if (folder.entry.count > FOLDER_COUNT_MAX) next = lowOf(folder.end);
       return next === undefined;
     }
-    more = entries.length === most || room <= 0;
+    more = entries.length === maxEntries || bytesLeft <= 0;
     if (more) return false;
     const name = keys.nameOf(key);
     const above = folderOf(name, separator, prefix.length);
@@ -54,7 +54,7 @@ export function* level(
     const entry = { key: above ?? name, isFolder: above !== undefined, count: 1, modRevision };
     folder = above === undefined ? undefined : { entry, end: endOf(above) };
     entries.push(entry);
-    room -= entry.key.length;
+    bytesLeft -= entry.key.length;
     return true;
   };
   for (const { low, high } of spans) {

@@ -11,19 +11,19 @@ const OVERHEAD = 100;
 /** This many keys count as one step of the budget, because looking at a key here is cheap. */
 const KEYS_PER_STEP = 16;
 
-export class DroppedKeys {
+export class CompactedTombstones {
   readonly #budget: number;
   /** The revision of each key's last deletion, in the order in which the deletions were compacted. */
   readonly #deletedAt = new Map<string, number>();
   /** Points at the oldest key. A new iterator would first have to skip the gaps of removed keys. */
   readonly #oldest = this.#deletedAt.entries();
   #bytes = 0;
-  #forgotten: number;
+  #evictedUpTo: number;
 
   /** Deletions up to the revision `forgotten` are unknown. */
   constructor(budgetBytes: number, forgotten: number) {
     this.#budget = budgetBytes;
-    this.#forgotten = forgotten;
+    this.#evictedUpTo = forgotten;
   }
 
   add(key: string, deletedAt: number): void {
@@ -33,19 +33,19 @@ export class DroppedKeys {
       const [name, revision] = this.#oldest.next().value!;
       this.#deletedAt.delete(name);
       this.#bytes -= name.length + OVERHEAD;
-      this.#forgotten = Math.max(this.#forgotten, revision);
+      this.#evictedUpTo = Math.max(this.#evictedUpTo, revision);
     }
   }
 
   /** True if no key of the span was deleted at revision `from` or later. False if one was, or may have been. */
   *noneSince(span: Span, from: number, budget: Budget): Slices<boolean> {
-    if (span.single) return this.#forgotten < from && (this.#deletedAt.get(span.low) ?? 0) < from;
+    if (span.single) return this.#evictedUpTo < from && (this.#deletedAt.get(span.low) ?? 0) < from;
     // The work may pause here: a `Map` allows changes while it is iterated.
     for (const [key, deletedAt] of this.#deletedAt) {
       if (deletedAt >= from && holds(span, key)) return false;
       budget.left -= 1 / KEYS_PER_STEP;
       if (budget.left <= 0) yield;
     }
-    return this.#forgotten < from;
+    return this.#evictedUpTo < from;
   }
 }

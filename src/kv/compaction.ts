@@ -18,7 +18,7 @@ export class Compactor {
   #target: number;
   #next: Uint8Array = EMPTY;
   /** How many records of the key `#next` have been removed so far. */
-  #dropped = 0;
+  #removedRecords = 0;
 
   /** `finished` is the revision of the last completed compaction; -1 if there was none. */
   constructor(store: Store, finished: number, onFinished: (revision: number) => void) {
@@ -41,10 +41,10 @@ export class Compactor {
     if (this.#target <= this.finished) {
       // Start a new pass. Reads below the compact revision are rejected, so no later read needs the records that this
       // pass removes.
-      this.#target = this.#store.droppable;
+      this.#target = this.#store.compactableRevision;
       if (this.#target <= this.finished) return false;
       this.#next = EMPTY;
-      this.#dropped = 0;
+      this.#removedRecords = 0;
     }
     const { keys } = this.#store;
     let left = Math.max(1, budget);
@@ -56,7 +56,7 @@ export class Compactor {
         const name = keys.nameOf(key);
         this.#next = name;
         left = this.#compactKey(key, name, left - 1);
-        if (this.#dropped > 0) return false;
+        if (this.#removedRecords > 0) return false;
         this.#next = following(name);
         if (left <= 0) return false;
       }
@@ -71,22 +71,22 @@ export class Compactor {
 
   /**
    * Removes the records of one key, and returns the remaining budget. To finish the key, it may exceed the budget by up
-   * to `PAGE` records. If even more are left, it stops midway, and `#dropped` stays above 0.
+   * to `PAGE` records. If even more are left, it stops midway, and `#removedRecords` stays above 0.
    */
   #compactKey(key: number, name: Uint8Array, left: number): number {
     const { keys, records, dropped } = this.#store;
     const end = keys.firstKept(key, this.#target);
-    while (this.#dropped < end) {
-      const record = this.#dropped;
+    while (this.#removedRecords < end) {
+      const record = this.#removedRecords;
       records.drop(keys.mainOf(key, record), keys.subOf(key, record), keys.bytesOf(key, record));
-      this.#dropped += 1;
+      this.#removedRecords += 1;
       left -= 1;
-      if (left <= -PAGE && this.#dropped < end) return left;
+      if (left <= -PAGE && this.#removedRecords < end) return left;
     }
     if (end > 0 && keys.versionOf(key, end - 1) === 0) dropped.add(toByteString(name), keys.mainOf(key, end - 1));
     if (end === keys.countOf(key)) keys.remove(key);
     else keys.dropBefore(key, end);
-    this.#dropped = 0;
+    this.#removedRecords = 0;
     return left;
   }
 }

@@ -12,9 +12,10 @@ export interface Change extends KeyValue {
 }
 
 /** A change, encoded as in the store. */
-type Kept = RevisionRecord;
+type EncodedChange = RevisionRecord;
 
-const isList = (kept: Kept | readonly Kept[]): kept is readonly Kept[] => Array.isArray(kept);
+const isList = (kept: EncodedChange | readonly EncodedChange[]): kept is readonly EncodedChange[] =>
+  Array.isArray(kept);
 
 /**
  * The changes of one revision, indexed by sub revision. They are decoded on demand, and stay readable after the history
@@ -23,10 +24,14 @@ const isList = (kept: Kept | readonly Kept[]): kept is readonly Kept[] => Array.
 export class Changes {
   readonly length: number;
   readonly #revision: number;
-  readonly #kept: Kept | readonly Kept[];
-  readonly #toChange: (revision: number, record: Kept) => Change;
+  readonly #kept: EncodedChange | readonly EncodedChange[];
+  readonly #toChange: (revision: number, record: EncodedChange) => Change;
 
-  constructor(revision: number, kept: Kept | readonly Kept[], toChange: (revision: number, record: Kept) => Change) {
+  constructor(
+    revision: number,
+    kept: EncodedChange | readonly EncodedChange[],
+    toChange: (revision: number, record: EncodedChange) => Change,
+  ) {
     this.length = isList(kept) ? kept.length : 1;
     this.#revision = revision;
     this.#kept = kept;
@@ -44,26 +49,26 @@ export class Changes {
 }
 
 /** The placeholder for an evicted revision until the array is trimmed. */
-const EVICTED: readonly Kept[] = [];
+const EVICTED: readonly EncodedChange[] = [];
 
 /** The memory overhead per record, in bytes (measured). */
 const OVERHEAD = 250;
 
 export class ChangeHistory {
   readonly #budget: number;
-  readonly #toChange: (revision: number, record: Kept) => Change;
+  readonly #toChange: (revision: number, record: EncodedChange) => Change;
   /** Index `#head` is revision `first`. Most revisions have one change, which needs no list. */
-  #revisions: (Kept | readonly Kept[])[] = [];
+  #revisions: (EncodedChange | readonly EncodedChange[])[] = [];
   #head = 0;
   bytes: number = 0;
   /** The first revision whose changes are all here. Above the store's revision if the history is empty. */
   first: number;
   #next: number;
-  #staged: Kept[] | undefined = [];
+  #staged: EncodedChange[] | undefined = [];
   #stagedBytes = 0;
 
   /** `next`: the first revision that will be published. `toChange` decodes a record. */
-  constructor(budgetBytes: number, next: number, toChange: (revision: number, record: Kept) => Change) {
+  constructor(budgetBytes: number, next: number, toChange: (revision: number, record: EncodedChange) => Change) {
     this.#budget = budgetBytes;
     this.first = next;
     this.#next = next;
@@ -71,7 +76,7 @@ export class ChangeHistory {
   }
 
   /** Adds a change to the open revision. A revision larger than the whole limit is not kept. */
-  stage(record: Kept): void {
+  stage(record: EncodedChange): void {
     if (this.#staged === undefined) return;
     this.#stagedBytes += record.length + OVERHEAD;
     if (this.#stagedBytes > this.#budget) this.#staged = undefined;

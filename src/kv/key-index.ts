@@ -1,5 +1,5 @@
 /**
- * The key index: all keys that have a record. A hash table finds a key by its name, and a B+ tree (`KeyOrder`) finds
+ * The key index: all keys that have a record. A hash table finds a key by its name, and a B+ tree (`BTree`) finds
  * ranges.
  *
  * Each key has a number. When a compaction removes a key's last record, the number may be reused for another key. So
@@ -9,7 +9,7 @@
  * There is never a full rehash: the table grows by one bucket with each new number (linear hashing).
  */
 import { HalfSipHash } from "../base/half-sip-hash.ts";
-import { KeyOrder } from "./btree.ts";
+import { BTree } from "./btree.ts";
 import { Column, KeyRecords } from "./key-records.ts";
 
 /** `find` returns this if no key has the name. */
@@ -17,7 +17,7 @@ export const NO_KEY = 0;
 
 export class KeyIndex extends KeyRecords {
   readonly #hash: HalfSipHash;
-  readonly #order: KeyOrder = new KeyOrder(this);
+  readonly #tree: BTree = new BTree(this);
   /** The first key of each bucket. */
   readonly #first = new Column();
   /** For a key: the next key in its bucket. For a free number: the next free number. */
@@ -61,12 +61,12 @@ export class KeyIndex extends KeyRecords {
     this.#link(key, this.#bucketOf(hash));
     this.size += 1;
     this.open(key, name);
-    this.#order.insert(key, name);
+    this.#tree.insert(key, name);
     return key;
   }
 
   remove(key: number): void {
-    this.#order.remove(key, this.nameOf(key));
+    this.#tree.remove(key, this.nameOf(key));
     const bucket = this.#bucketOf(this.#hashes.get(key));
     const next = this.#next.get(key);
     let before = this.#first.get(bucket);
@@ -83,7 +83,7 @@ export class KeyIndex extends KeyRecords {
 
   /** At most `max` keys of [low, high), ascending. Without `high`, up to the last key. */
   page(low: Uint8Array, high: Uint8Array | undefined, max: number): number[] {
-    return this.#order.page(low, high, max);
+    return this.#tree.page(low, high, max);
   }
 
   /** Whether the key currently exists. */

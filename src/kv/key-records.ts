@@ -67,7 +67,7 @@ export class KeyRecords {
   readonly #addresses = new Column();
   readonly #slabs: (EntrySlab | undefined)[] = [];
   /** The numbers of freed slabs, for reuse. */
-  readonly #vacant: number[] = [];
+  readonly #freeSlabs: number[] = [];
   /** New entries go to this slab. */
   #open: number = this.#newSlab(SLAB, 0);
 
@@ -157,7 +157,7 @@ export class KeyRecords {
         fail("kv-order", `record ${main}.${sub} does not follow ${last}.${lastSub}`);
       }
     }
-    if (roomFor(count + 1) > roomFor(count)) this.#rewrite(key, 0, count + 1);
+    if (capacityFor(count + 1) > capacityFor(count)) this.#rewrite(key, 0, count + 1);
     const address = this.#addresses.get(key);
     const { words } = this.#slabs[address >>> SLAB_BITS]!;
     words[(address & WORD) + 2] = count + 1;
@@ -239,13 +239,13 @@ export class KeyRecords {
     slab.live += size;
     // The open slab is never defragmented, so defragment the previous one now. At most half of it moves into the new
     // slab. That fits, because this entry takes at most a quarter.
-    if (this.#open !== full) this.#tidy(full);
+    if (this.#open !== full) this.#defragment(full);
     return address;
   }
 
   #newSlab(size: number, used: number): number {
     const words = new Uint32Array(size);
-    const number = this.#vacant.pop() ?? this.#slabs.length;
+    const number = this.#freeSlabs.pop() ?? this.#slabs.length;
     if (number * SLAB > NOWHERE - SLAB) fail("kv-index", "the index of keys is full");
     this.#slabs[number] = { words, bytes: new Uint8Array(words.buffer), used, live: used };
     return number;
@@ -255,11 +255,11 @@ export class KeyRecords {
   #release(address: number): void {
     const slab = this.#slabs[address >>> SLAB_BITS]!;
     slab.live -= sizeAt(slab.words, address & WORD);
-    this.#tidy(address >>> SLAB_BITS);
+    this.#defragment(address >>> SLAB_BITS);
   }
 
   /** If half of the slab is unused, moves its live entries and frees it. */
-  #tidy(number: number): void {
+  #defragment(number: number): void {
     const slab = this.#slabs[number]!;
     if (number === this.#open || 2 * slab.live > slab.used) return;
     const { words } = slab;
@@ -275,17 +275,17 @@ export class KeyRecords {
       at += size;
     }
     this.#slabs[number] = undefined;
-    this.#vacant.push(number);
+    this.#freeSlabs.push(number);
   }
 }
 
 /** A power of two, so that the entry of a key with many writes is rarely copied. */
-function roomFor(records: number): number {
+function capacityFor(records: number): number {
   return records <= 1 ? 1 : 2 ** (32 - Math.clz32(records - 1));
 }
 
 function sizeOf(nameLength: number, records: number): number {
-  return HEAD + Math.ceil(nameLength / 4) + RECORD * roomFor(records);
+  return HEAD + Math.ceil(nameLength / 4) + RECORD * capacityFor(records);
 }
 
 function sizeAt(words: Uint32Array, at: number): number {

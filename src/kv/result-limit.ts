@@ -10,9 +10,9 @@ const OVERHEAD = 500;
  * The maximum bytes of keys and values in one response. A connection is closed if more than 256 MiB are queued on it
  * (`BACKLOG_BYTES_MAX`), and other responses need space too.
  */
-export const ANSWER_BYTES_MAX: number = 192 << 20;
+export const RESPONSE_BYTES_MAX: number = 192 << 20;
 
-export class ResultRoom {
+export class ResultLimit {
   /**
    * The result is sent immediately, so only the bytes to send count. It can be encoded straight from the stored
    * records, without an object for each key-value.
@@ -59,7 +59,7 @@ export class ResultRoom {
 }
 
 /** For a single-key request outside a transaction. */
-export const UNBOUNDED: ResultRoom = new ResultRoom(Number.POSITIVE_INFINITY, true);
+export const UNBOUNDED: ResultLimit = new ResultLimit(Number.POSITIVE_INFINITY, true);
 
 /** For results that no caller waits for. */
-export const NOTHING: ResultRoom = new ResultRoom(0);
+export const NO_RESULT: ResultLimit = new ResultLimit(0);

@@ -12,10 +12,10 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import { following, type Span, spanOf, TOP } from "../protocol/range.ts";
 import type { PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";
 import type { RangeResult } from "../protocol/responses.ts";
-import { DroppedKeys } from "./compacted-tombstones.ts";
+import { CompactedTombstones } from "./compacted-tombstones.ts";
 import { type Change, ChangeHistory } from "./history.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
-import { type ResultRoom, UNBOUNDED } from "./result-limit.ts";
+import { type ResultLimit, UNBOUNDED } from "./result-limit.ts";
 import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 
 /** state-machine/records.ts implements this. */
@@ -64,7 +64,7 @@ interface RankedRecord {
 }
 
 /** The memory for `dropped`: enough for about 65,000 deleted keys of 30 bytes. */
-const DROPPED_BYTES = 8 << 20;
+const COMPACTED_TOMBSTONES_BYTES = 8 << 20;
 
 /** The memory of a `RankedRecord`, or the overhead of a key-value. */
 const RANKED_BYTES = 128;
@@ -74,7 +74,7 @@ const PAGE = 256;
 
 export class Store {
   readonly history: ChangeHistory;
-  readonly dropped: DroppedKeys;
+  readonly dropped: CompactedTombstones;
   readonly records: RecordStore;
   /**
    * A compaction between two slices may reuse a key's number for another key. So code that yields must keep the name
@@ -91,7 +91,12 @@ export class Store {
   #changes = -1;
   #liveDelta = 0;
 
-  constructor(records: RecordStore, state: StoreState, historyBytes: number, droppedBytes: number = DROPPED_BYTES) {
+  constructor(
+    records: RecordStore,
+    state: StoreState,
+    historyBytes: number,
+    droppedBytes: number = COMPACTED_TOMBSTONES_BYTES,
+  ) {
     this.records = records;
     this.keys = state.keys;
     this.revision = revision(state.revision);
@@ -101,7 +106,7 @@ export class Store {
       records.changeOf(main, record),
     );
     // Tombstones that were compacted before this process started are not remembered.
-    this.dropped = new DroppedKeys(droppedBytes, state.compactRevision - 1);
+    this.dropped = new CompactedTombstones(droppedBytes, state.compactRevision - 1);
   }
 
   /** The memory used by the key index. Too slow to compute for each request. */
@@ -136,7 +141,7 @@ export class Store {
   }
 
   /** Returns the previous key-value if the request asks for it. The caller has called `precheckPut` (txn.ts). */
-  put(request: PutRequest, room: ResultRoom = UNBOUNDED): KeyValue | undefined {
+  put(request: PutRequest, resultLimit: ResultLimit = UNBOUNDED): KeyValue | undefined {
     const keys = this.keys;
     const main = (this.revision + 1) as Revision;
     const sub = this.#changes++;
@@ -144,7 +149,7 @@ export class Store {
     const newest = key === NO_KEY ? -1 : keys.countOf(key) - 1;
     const version = newest < 0 ? 0 : keys.versionOf(key, newest);
     const live = version !== 0;
-    const requested = request.prevKv === true && room.wanted;
+    const requested = request.prevKv === true && resultLimit.wanted;
     const previous =
       live && (requested || request.ignoreValue)
         ? this.records.read(keys.mainOf(key, newest), keys.subOf(key, newest))
@@ -166,7 +171,7 @@ export class Store {
     this.history.stage(record);
     keys.append(key, main, sub, kv.createRevision, kv.version, record.length, kv.lease !== NO_LEASE);
     if (!live) this.#liveDelta += 1;
-    return requested && previous !== undefined && room.take(sizeOf(previous)) ? previous : undefined;
+    return requested && previous !== undefined && resultLimit.take(sizeOf(previous)) ? previous : undefined;
   }
 
   /** The key must exist. `expired`: its lease has expired, which the event reports. */
@@ -179,22 +184,22 @@ export class Store {
     this.#liveDelta -= 1;
   }
 
-  /** Returns the number of deleted keys. Collects them in `previous`, as far as `room` allows. */
+  /** Returns the number of deleted keys. Collects them in `previous`, as far as `resultLimit` allows. */
   *deleteRange(
     span: Span,
     previous: KeyValue[] | undefined,
     budget: Budget,
-    room: ResultRoom = UNBOUNDED,
+    resultLimit: ResultLimit = UNBOUNDED,
     walker: KeyWalker = this,
   ): Slices<number> {
     const keys = this.keys;
     let deleted = 0;
     yield* walker.walk(span, budget, (key) => {
       if (!keys.isLive(key)) return;
-      if (previous !== undefined && room.wanted) {
+      if (previous !== undefined && resultLimit.wanted) {
         const newest = keys.countOf(key) - 1;
         const kv = this.records.read(keys.mainOf(key, newest), keys.subOf(key, newest));
-        if (room.take(sizeOf(kv))) previous.push(kv);
+        if (resultLimit.take(sizeOf(kv))) previous.push(kv);
         budget.left -= stepsFor(kv.value.length);
       }
       this.delete(key, false);
@@ -276,7 +281,7 @@ export class Store {
   }
 
   /** Reads one key. With `own`, the caller may keep and change the bytes of the result. */
-  rangeOne(request: RangeRequest, at: number, current: Revision, room: ResultRoom, own: boolean): RangeResult {
+  rangeOne(request: RangeRequest, at: number, current: Revision, resultLimit: ResultLimit, own: boolean): RangeResult {
     const { keys } = this;
     const key = keys.find(request.key);
     const record = key === NO_KEY ? -1 : keys.findLive(key, at);
@@ -285,18 +290,18 @@ export class Store {
     if (count > 0 && !request.countOnly && filterOf(request, keys)?.(key, record) !== false) {
       const main = keys.mainOf(key, record);
       const sub = keys.subOf(key, record);
-      if (!own && isPacked(request, room)) {
+      if (!own && isPacked(request, resultLimit)) {
         const one = this.records.pack(main, sub);
-        return new PackedRange(current, room.take(one.length) ? [one] : [], false, 1);
+        return new PackedRange(current, resultLimit.take(one.length) ? [one] : [], false, 1);
       }
-      const kv = this.#named(key, record, request) ?? this.#read(main, sub, request, own ? request.key : undefined);
-      if (room.take(sizeOf(kv))) kvs.push(kv);
+      const kv = this.#fromIndex(key, record, request) ?? this.#read(main, sub, request, own ? request.key : undefined);
+      if (resultLimit.take(sizeOf(kv))) kvs.push(kv);
     }
     return { kind: "range", revision: current, kvs, more: false, count };
   }
 
   /** The result of a keys-only request, served from the index alone. `undefined` if the record must be read. */
-  #named(key: number, record: number, { keysOnly }: RangeRequest): KeyValue | undefined {
+  #fromIndex(key: number, record: number, { keysOnly }: RangeRequest): KeyValue | undefined {
     const { keys } = this;
     const lease = keysOnly === true ? this.#leaseInMemory(key, record) : undefined;
     if (lease === undefined) return undefined;
@@ -318,22 +323,22 @@ export class Store {
 
   /**
    * Reads a range at revision `at`. As in etcd, the result reports the revision `current` (etcd-semantics 2.1). No more
-   * key-values are added once `room` is exhausted.
+   * key-values are added once `resultLimit` is exhausted.
    */
   *range(
     request: RangeRequest,
     at: number,
     current: Revision,
     budget: Budget,
-    room: ResultRoom = UNBOUNDED,
+    resultLimit: ResultLimit = UNBOUNDED,
     walker: KeyWalker = this,
   ): Slices<RangeResult> {
     const kvs: KeyValue[] = [];
-    if (!room.wanted) return { kind: "range", revision: current, kvs, more: false, count: 0 };
+    if (!resultLimit.wanted) return { kind: "range", revision: current, kvs, more: false, count: 0 };
     const span = spanOf(request.key, request.rangeEnd);
     if (span.single) {
       budget.left -= 2;
-      return this.rangeOne(request, at, current, room, false);
+      return this.rangeOne(request, at, current, resultLimit, false);
     }
     const { keys } = this;
     const { countOnly = false, sortTarget: target = "key", sortOrder: order = "none", pageBytes } = request;
@@ -343,7 +348,7 @@ export class Store {
     // As in etcd, the order `none` sorts only the first `limit + 1` keys by the target, unless there is a filter.
     let most = isInOrder ? limit : order === "none" && keep === undefined ? limit + 1 : Infinity;
     const rank = rankOf(target, keys);
-    const packed: PackedKeyValue[] | undefined = isInOrder && isPacked(request, room) ? [] : undefined;
+    const packed: PackedKeyValue[] | undefined = isInOrder && isPacked(request, resultLimit) ? [] : undefined;
     let found: RankedRecord[] = [];
     let count = 0;
     let kept = 0;
@@ -369,12 +374,12 @@ export class Store {
       if (packed !== undefined) {
         const one = this.records.pack(main, sub);
         budget.left -= stepsFor(one.length);
-        if (!room.take(one.length)) return false;
+        if (!resultLimit.take(one.length)) return false;
         packed.push(one);
         return true;
       }
-      const kv = target === "value" ? undefined : this.#named(key, record, request);
-      room.heldBytes += RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
+      const kv = target === "value" ? undefined : this.#fromIndex(key, record, request);
+      resultLimit.heldBytes += RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
       found.push({ rank: rank(key, record), main, sub, kv });
       return true;
     });
@@ -382,14 +387,14 @@ export class Store {
     if (packed !== undefined) return new PackedRange(current, packed, more, count);
     const sign = order === "descend" ? -1 : 1;
     if (target === "value") {
-      found = yield* this.#sortByValue(found, sign, limit, budget, room);
+      found = yield* this.#sortByValue(found, sign, limit, budget, resultLimit);
     } else if (target === "key") {
       if (order === "descend") found.reverse();
     } else found = yield* sortInSlices(found, (a, b) => sign * (a.rank - b.rank), budget);
     for (let i = 0; i < found.length && i < limit; i++) {
       const { main, sub, kv } = found[i]!;
       const read = kv === undefined ? this.#read(main, sub, request) : request.keysOnly ? withoutValue(kv) : kv;
-      if (!room.take(sizeOf(read))) break;
+      if (!resultLimit.take(sizeOf(read))) break;
       kvs.push(read);
       budget.left -= stepsFor(read.value.length);
       if (budget.left <= 0) yield;
@@ -398,7 +403,7 @@ export class Store {
   }
 
   /**
-   * Returns the first `limit` records ordered by value, or none if that needs more memory than `room` allows. Discards
+   * Returns the first `limit` records ordered by value, or none if that needs more memory than `resultLimit` allows. Discards
    * the other values as it goes, so that a small limit needs little memory.
    */
   *#sortByValue(
@@ -406,7 +411,7 @@ export class Store {
     sign: number,
     limit: number,
     budget: Budget,
-    room: ResultRoom,
+    resultLimit: ResultLimit,
   ): Slices<RankedRecord[]> {
     const compare = (a: RankedRecord, b: RankedRecord): number => {
       budget.left -= Math.min(a.kv!.value.length, b.kv!.value.length) >>> 12;
@@ -418,21 +423,21 @@ export class Store {
       const kv = this.records.read(one.main, one.sub);
       kept.push({ ...one, kv });
       bytes += sizeOf(kv);
-      room.heldBytes += sizeOf(kv);
+      resultLimit.heldBytes += sizeOf(kv);
       budget.left -= stepsFor(kv.value.length);
       if (kept.length >= 2 * limit) {
         kept = yield* sortInSlices(kept, compare, budget, 1);
         for (const dropped of kept.splice(limit)) {
           bytes -= sizeOf(dropped.kv!);
-          room.heldBytes -= sizeOf(dropped.kv!);
+          resultLimit.heldBytes -= sizeOf(dropped.kv!);
         }
       }
-      if (!room.maySort(bytes)) return [];
+      if (!resultLimit.maySort(bytes)) return [];
       if (budget.left <= 0) yield;
     }
     kept = yield* sortInSlices(kept, compare, budget, 1);
     // The caller counts the values again, as part of the result.
-    room.heldBytes -= bytes;
+    resultLimit.heldBytes -= bytes;
     return kept;
   }
 
@@ -450,7 +455,7 @@ export class Store {
    * True if no key of the span changed from revision `from` to `at`, even if `from` is compacted. False also if this
    * member no longer knows. The caller must pin `at`.
    */
-  *isQuiet(span: Span, from: number, at: number, budget: Budget): Slices<boolean> {
+  *isUnchanged(span: Span, from: number, at: number, budget: Budget): Slices<boolean> {
     let isFound = false;
     let isChanged = false;
     yield* this.walk(span, budget, (key) => {
@@ -481,7 +486,7 @@ export class Store {
   }
 
   /** A compaction may remove records up to this revision. */
-  get droppable(): number {
+  get compactableRevision(): number {
     let lowest = this.compactRevision;
     for (const at of this.#pins.keys()) if (at < lowest) lowest = at;
     return lowest;
@@ -506,8 +511,8 @@ export function tombstoneOf(key: Uint8Array, main: Revision, expired: boolean = 
 }
 
 /** Whether the response can copy the stored records as they are. That saves an object per record. */
-function isPacked({ keysOnly }: RangeRequest, room: ResultRoom): boolean {
-  return keysOnly !== true && room.isPacked;
+function isPacked({ keysOnly }: RangeRequest, resultLimit: ResultLimit): boolean {
+  return keysOnly !== true && resultLimit.isPacked;
 }
 
 /** Reading a large record takes as long as reading many small ones. */

@@ -11,7 +11,7 @@
  *   bytes of its name and value.
  */
 import { toByteString } from "../base/bytes.ts";
-import { FAILURES, StoreError } from "../base/errors.ts";
+import { ERRORS, StoreError } from "../base/errors.ts";
 import { isOneKey, type Span, spanOf } from "../protocol/range.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { KeyWalker, Store } from "./store.ts";
@@ -58,7 +58,7 @@ export class TxnKeys {
   readonly #txn: TxnRequest;
   readonly #limit: number;
   readonly #byRevision = new Map<number, LiveKeys>();
-  #cuts: Cuts | undefined;
+  #segments: Segments | undefined;
   #counted = 0;
 
   constructor(store: Store, txn: TxnRequest, limit: number) {
@@ -89,8 +89,8 @@ export class TxnKeys {
     const at = this.#revisionOf(access);
     let live = this.#byRevision.get(at);
     if (live === undefined) {
-      this.#cuts ??= cutsOf(this.#txn);
-      live = new LiveKeys(this.#store, this.#cuts, at);
+      this.#segments ??= segmentsOf(this.#txn);
+      live = new LiveKeys(this.#store, this.#segments, at);
       this.#byRevision.set(at, live);
     }
     return live;
@@ -106,18 +106,18 @@ export class TxnKeys {
  * Reports only the limit: client sessions store this error, and a later release may stop counting at another number.
  */
 function tooManyKeys(limit: number): StoreError {
-  const message = `${FAILURES.TOO_MANY_KEYS.message}: at most ${limit} are allowed (maxTxnKeys)`;
+  const message = `${ERRORS.TOO_MANY_KEYS.message}: at most ${limit} are allowed (maxTxnKeys)`;
   return new StoreError("TOO_MANY_KEYS", { message, details: { limit } });
 }
 
 /** The key space, split into segments at both ends of each range of a transaction, and around each key that it puts. */
-interface Cuts {
+interface Segments {
   /** Ascending. Segment `i` has the keys from `bounds[i]` up to `bounds[i + 1]`. */
   readonly bounds: readonly string[];
   readonly puts: ReadonlySet<string>;
 }
 
-function cutsOf(txn: TxnRequest): Cuts {
+function segmentsOf(txn: TxnRequest): Segments {
   const bounds = new Set<string>();
   const puts = new Set<string>();
   for (const access of accessesOf(txn)) {
@@ -140,19 +140,19 @@ function cutsOf(txn: TxnRequest): Cuts {
  */
 class LiveKeys implements KeyWalker {
   readonly #store: Store;
-  readonly #cuts: Cuts;
+  readonly #segments: Segments;
   readonly #at: number;
   /** The cached live keys of each segment, ascending. */
   readonly #known = new Map<number, readonly number[]>();
 
-  constructor(store: Store, cuts: Cuts, at: number) {
+  constructor(store: Store, segments: Segments, at: number) {
     this.#store = store;
-    this.#cuts = cuts;
+    this.#segments = segments;
     this.#at = at;
   }
 
   *walk({ low, high }: Span, budget: Budget, visit: (key: number) => unknown): Slices<void> {
-    const { bounds, puts } = this.#cuts;
+    const { bounds, puts } = this.#segments;
     for (let i = bounds.indexOf(low); bounds[i]! < high; i++) {
       const known = this.#known.get(i);
       for (const key of known ?? []) {

@@ -10,7 +10,7 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
 import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { DeleteRangeResult, OpResult, TxnResult } from "../protocol/responses.ts";
-import type { ResultRoom } from "./result-limit.ts";
+import type { ResultLimit } from "./result-limit.ts";
 import { type KeyWalker, type Store, stepsFor } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 import { TxnKeys } from "./txn-keys.ts";
@@ -37,7 +37,7 @@ export function precheckPut(store: Store, put: PutRequest, at: number, leaseExis
 }
 
 /**
- * Runs inside an open write, or read-only at a pinned revision. If it throws, nothing has changed. `room` limits the
+ * Runs inside an open write, or read-only at a pinned revision. If it throws, nothing has changed. `resultLimit` limits the
  * results but not the changes.
  */
 export function* runTxn(
@@ -46,7 +46,7 @@ export function* runTxn(
   mode: TxnMode,
   leaseExists: LeaseExists,
   budget: Budget,
-  room: ResultRoom,
+  resultLimit: ResultLimit,
 ): Slices<TxnResult> {
   const at = mode.kind === "write" ? store.revision : mode.at;
   const path: boolean[] = [];
@@ -55,7 +55,7 @@ export function* runTxn(
   yield* precheck(store, txn, { path, at: 0 }, at, { from: undefined }, leaseExists, budget);
   // Counts after all of etcd's checks, because a range must have a readable revision.
   if (keys !== undefined) yield* countOps(txn, { path, at: 0 }, keys, budget);
-  return yield* execute(store, txn, { path, at: 0 }, mode, budget, room, keys, true);
+  return yield* execute(store, txn, { path, at: 0 }, mode, budget, resultLimit, keys, true);
 }
 
 /** With `maxKeys`, a write throws `TOO_MANY_KEYS` if it would visit more keys. */
@@ -221,7 +221,7 @@ function* execute(
   path: Path,
   mode: TxnMode,
   budget: Budget,
-  room: ResultRoom,
+  resultLimit: ResultLimit,
   keys: TxnKeys | undefined,
   isOutermost: boolean,
 ): Slices<TxnResult> {
@@ -235,20 +235,20 @@ function* execute(
         const current = mode.kind === "write" ? store.writeRevision : mode.at;
         const wanted = op.revision ?? 0;
         results.push(
-          yield* store.range(op, wanted <= 0 ? current : wanted, current, budget, room, keys?.walkerFor(op)),
+          yield* store.range(op, wanted <= 0 ? current : wanted, current, budget, resultLimit, keys?.walkerFor(op)),
         );
         break;
       }
       case "put": {
-        const prevKv = store.put(op, room);
+        const prevKv = store.put(op, resultLimit);
         results.push({ kind: "put", revision: store.writeRevision, prevKv });
         break;
       }
       case "deleteRange":
-        results.push(yield* runDeleteRange(store, op, budget, room, keys?.walkerFor(op)));
+        results.push(yield* runDeleteRange(store, op, budget, resultLimit, keys?.walkerFor(op)));
         break;
       case "txn":
-        results.push(yield* execute(store, op, path, mode, budget, room, keys, false));
+        results.push(yield* execute(store, op, path, mode, budget, resultLimit, keys, false));
     }
   }
   const current = mode.kind === "write" ? store.writeRevision : mode.at;
@@ -265,11 +265,11 @@ export function* runDeleteRange(
     readonly prevKv?: boolean | undefined;
   },
   budget: Budget,
-  room: ResultRoom,
+  resultLimit: ResultLimit,
   walker?: KeyWalker,
 ): Slices<DeleteRangeResult> {
   const prevKvs: KeyValue[] = [];
   const span = spanOf(request.key, request.rangeEnd);
-  const deleted = yield* store.deleteRange(span, request.prevKv ? prevKvs : undefined, budget, room, walker);
+  const deleted = yield* store.deleteRange(span, request.prevKv ? prevKvs : undefined, budget, resultLimit, walker);
   return { kind: "deleteRange", revision: store.writeRevision, deleted, prevKvs };
 }

@@ -26,7 +26,7 @@ export function checkRange(request: RangeRequest): void {
 }
 
 /** etcd has no such request. */
-export function checkLevel({ separator }: ChildrenRequest): void {
+export function checkChildren({ separator }: ChildrenRequest): void {
   if (separator.length === 0) throw malformedRequest("the separator is empty");
 }
 
@@ -118,7 +118,7 @@ function checkDuplicates(ops: readonly RequestOp[]): TxnWrites {
     // Only one of the two branches will run, so they cannot conflict with each other.
     const nested = union(success.puts, failure.puts);
     if (overlap(puts, nested)) throw new StoreError("DUPLICATE_KEY");
-    if (!deletes.isEmpty) for (const key of nested) refuseDeleted(deletes, key);
+    if (!deletes.isEmpty) for (const key of nested) rejectIfDeleted(deletes, key);
     puts = union(puts, nested);
     deletes = Intervals.union(deletes, Intervals.union(success.deletes, failure.deletes));
   }
@@ -126,13 +126,13 @@ function checkDuplicates(ops: readonly RequestOp[]): TxnWrites {
     if (op.kind !== "put") continue;
     const key = toByteString(op.key);
     if (puts.has(key)) throw new StoreError("DUPLICATE_KEY");
-    refuseDeleted(deletes, key);
+    rejectIfDeleted(deletes, key);
     puts.add(key);
   }
   return { puts, deletes };
 }
 
-function refuseDeleted(deletes: Intervals, key: string): void {
+function rejectIfDeleted(deletes: Intervals, key: string): void {
   if (deletes.has(key)) throw new StoreError("DUPLICATE_KEY");
 }
 

@@ -52,11 +52,11 @@ export class Expiry {
   /**
    * The sentinel of a circular list of leases that may need a checkpoint, ordered by their last renewal or checkpoint.
    */
-  #untouched = new Lease(NO_LEASE, 0, 0);
+  #checkpointList = new Lease(NO_LEASE, 0, 0);
   readonly #checkpointIntervalMs: number;
   isPrimary: boolean = false;
   /** Changes with each leadership of this member. Timers from an earlier epoch are invalid. */
-  #reign = 1;
+  #epoch = 1;
   /** Leases from before this leadership that have no timer yet. Their timers count from `#inheritedAt`. */
   #inherited: Iterator<Lease> | undefined = undefined;
   #inheritedAt = 0;
@@ -102,11 +102,11 @@ export class Expiry {
 
   demote(): void {
     this.isPrimary = false;
-    this.#reign += 1;
+    this.#epoch += 1;
     this.#inherited = undefined;
     this.#heap = [];
     this.#revoking = new Set();
-    this.#untouched = new Lease(NO_LEASE, 0, 0);
+    this.#checkpointList = new Lease(NO_LEASE, 0, 0);
   }
 
   granted(lease: Lease, now: number): void {
@@ -116,12 +116,12 @@ export class Expiry {
 
   /** Call this on every member, leader or not. */
   revoked(lease: Lease): void {
-    if (lease.reign === this.#reign) this.#remove(lease);
+    if (lease.epoch === this.#epoch) this.#remove(lease);
     this.#revoking.delete(lease);
     unlink(lease);
     // With the current epoch, `#ensureTimer` starts no new timer for the lease.
-    lease.reign = this.#reign;
-    lease.position = -1;
+    lease.epoch = this.#epoch;
+    lease.heapIndex = -1;
     lease.revoking = true;
   }
 
@@ -130,7 +130,7 @@ export class Expiry {
    * checkpoint was proposed.
    */
   cleared(lease: Lease, mark: number): void {
-    if (lease.reign === this.#reign && mark > lease.cleared) lease.cleared = mark;
+    if (lease.epoch === this.#epoch && mark > lease.cleared) lease.cleared = mark;
   }
 
   /**
@@ -145,7 +145,7 @@ export class Expiry {
     const deadline = now + lease.grantedTtl * 1000;
     if (deadline > lease.deadline) {
       lease.deadline = deadline;
-      this.#sink(lease.position);
+      this.#siftDown(lease.heapIndex);
     }
     this.#touch(lease, this.#now);
     // A checkpoint with less than the full TTL was applied, or may still be in flight.
@@ -156,7 +156,7 @@ export class Expiry {
 
   /**
    * Returns at most `limit` expired leases, the earliest deadline first. Propose to revoke them, then call `revoked` or
-   * `lostRevoke` for each.
+   * `revokeRejected` for each.
    */
   due(now: number, limit: number): Lease[] {
     const at = this.#tick(now);
@@ -176,7 +176,7 @@ export class Expiry {
    * Call this if the revoke was rejected, so that it is not in the log. Do not call this after a timeout: the revoke
    * may still be committed, and would remove a lease that was renewed meanwhile.
    */
-  lostRevoke(lease: Lease): void {
+  revokeRejected(lease: Lease): void {
     if (!this.#revoking.delete(lease)) return;
     lease.revoking = false;
     this.#insert(lease);
@@ -190,8 +190,8 @@ export class Expiry {
     const at = this.#tick(now);
     const due: Checkpoint[] = [];
     while (due.length < limit) {
-      const lease = this.#untouched.newer;
-      if (lease === this.#untouched || at - lease.touched < this.#checkpointIntervalMs) break;
+      const lease = this.#checkpointList.newer;
+      if (lease === this.#checkpointList || at - lease.touchedAt < this.#checkpointIntervalMs) break;
       // Round up: a lease may live longer than its TTL, never shorter.
       const remainingTtl = Math.ceil((lease.deadline - at) / 1000);
       this.#touch(lease, at);
@@ -218,13 +218,13 @@ export class Expiry {
   }
 
   #ensureTimer(lease: Lease): void {
-    if (lease.reign === this.#reign) return;
+    if (lease.epoch === this.#epoch) return;
     this.#start(lease, this.#inheritedAt + lease.remainingTtl * 1000, this.#now);
   }
 
   #start(lease: Lease, deadline: number, at: number): void {
     unlink(lease);
-    lease.reign = this.#reign;
+    lease.epoch = this.#epoch;
     lease.deadline = deadline;
     lease.revoking = false;
     lease.checkpoints = 0;
@@ -235,10 +235,10 @@ export class Expiry {
 
   /** Moves a lease to the end of the checkpoint list, or removes it from the list if it has too little time left. */
   #touch(lease: Lease, at: number): void {
-    lease.touched = at;
+    lease.touchedAt = at;
     unlink(lease);
     if (lease.deadline - at <= this.#checkpointIntervalMs) return;
-    const head = this.#untouched;
+    const head = this.#checkpointList;
     lease.newer = head;
     lease.older = head.older;
     head.older.newer = lease;
@@ -246,24 +246,24 @@ export class Expiry {
   }
 
   #insert(lease: Lease): void {
-    lease.position = this.#heap.length;
+    lease.heapIndex = this.#heap.length;
     this.#heap.push(lease);
-    this.#rise(lease.position);
+    this.#siftUp(lease.heapIndex);
   }
 
   #remove(lease: Lease): void {
-    const at = lease.position;
+    const at = lease.heapIndex;
     if (at < 0) return;
-    lease.position = -1;
+    lease.heapIndex = -1;
     const last = this.#heap.pop()!;
     if (last === lease) return;
     this.#heap[at] = last;
-    last.position = at;
-    this.#rise(at);
-    this.#sink(last.position);
+    last.heapIndex = at;
+    this.#siftUp(at);
+    this.#siftDown(last.heapIndex);
   }
 
-  #rise(at: number): void {
+  #siftUp(at: number): void {
     const heap = this.#heap;
     const lease = heap[at]!;
     while (at > 0) {
@@ -271,14 +271,14 @@ export class Expiry {
       const parent = heap[above]!;
       if (!comesBefore(lease, parent)) break;
       heap[at] = parent;
-      parent.position = at;
+      parent.heapIndex = at;
       at = above;
     }
     heap[at] = lease;
-    lease.position = at;
+    lease.heapIndex = at;
   }
 
-  #sink(at: number): void {
+  #siftDown(at: number): void {
     const heap = this.#heap;
     const lease = heap[at]!;
     for (;;) {
@@ -288,11 +288,11 @@ export class Expiry {
       const child = heap[below]!;
       if (!comesBefore(child, lease)) break;
       heap[at] = child;
-      child.position = at;
+      child.heapIndex = at;
       at = below;
     }
     heap[at] = lease;
-    lease.position = at;
+    lease.heapIndex = at;
   }
 }
 

@@ -16,15 +16,15 @@ export class Lease {
   keys: Set<number> | undefined = undefined;
 
   /** The leadership epoch in which the fields below were written. In any other epoch they are invalid. */
-  reign = 0;
+  epoch = 0;
   /** When the leader may revoke the lease, in milliseconds of the leader's clock. */
   deadline: number = Infinity;
   /** Index in the heap of deadlines; -1 if it is not there. */
-  position = -1;
+  heapIndex = -1;
   /** A revoke is in flight. */
   revoking = false;
   /** When the lease was last granted, renewed or checkpointed. */
-  touched: number = -Infinity;
+  touchedAt: number = -Infinity;
   /** Neighbours in the circular list of leases that may need a checkpoint. The lease itself if it is in no list. */
   older: Lease = this;
   newer: Lease = this;

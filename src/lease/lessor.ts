@@ -153,12 +153,12 @@ export interface LoadedLeases {
 }
 
 /** The loader yields after this many keys. */
-export const LOADED_AT_ONCE = 256;
+export const KEYS_PER_SLICE = 256;
 
 /** Rebuilds the lessor from the persisted state. Leases and keys may come in any order (B50). */
 export class LessorLoader {
   readonly #granted = new Map<LeaseId, Lease>();
-  /** A placeholder for each lease that a key refers to. `finishing` replaces it with the real lease. */
+  /** A placeholder for each lease that a key refers to. `finishInSlices` replaces it with the real lease. */
   readonly #expected = new Map<LeaseId, Lease>();
   readonly #leaseOf = new Map<number, Lease>();
   #last: Lease | undefined;
@@ -167,9 +167,9 @@ export class LessorLoader {
   lease({ id, grantedTtl, remainingTtl, owner }: LeaseRecord): void {
     const isTtl = (ttl: number): boolean => Number.isSafeInteger(ttl) && ttl >= 1 && ttl <= TTL_MAX;
     if (id === NO_LEASE || !isTtl(grantedTtl) || !isTtl(remainingTtl) || remainingTtl > grantedTtl) {
-      throw damaged(`lease ${formatId(id)} is granted for ${grantedTtl} s and has ${remainingTtl} s left`);
+      throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s and has ${remainingTtl} s left`);
     }
-    if (this.#granted.has(id)) throw damaged(`lease ${formatId(id)} is there twice`);
+    if (this.#granted.has(id)) throw corrupt(`lease ${formatId(id)} is there twice`);
     this.#granted.set(id, new Lease(id, grantedTtl, remainingTtl, owner));
   }
 
@@ -194,21 +194,21 @@ export class LessorLoader {
 
   /** Throws `STATE_CORRUPT` if a key is attached to a lease that does not exist. */
   finish(records: LeaseRecords): Lessor {
-    for (const work = this.finishing(); ; ) {
+    for (const work = this.finishInSlices(); ; ) {
       const { done, value } = work.next();
       if (done === true) return new Lessor(records, value.leases, value.leaseOf);
     }
   }
 
-  /** The time-sliced form of `finish`: it yields after every `LOADED_AT_ONCE` keys. */
-  *finishing(): Generator<undefined, LoadedLeases, undefined> {
+  /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` keys. */
+  *finishInSlices(): Generator<undefined, LoadedLeases, undefined> {
     const leaseOf = new Map<number, Lease>();
     for (const [key, { id }] of this.#leaseOf) {
-      if (leaseOf.size % LOADED_AT_ONCE === LOADED_AT_ONCE - 1) yield;
+      if (leaseOf.size % KEYS_PER_SLICE === KEYS_PER_SLICE - 1) yield;
       let lease = this.#last;
       if (lease?.id !== id || lease.grantedTtl === 0) {
         lease = this.#granted.get(id);
-        if (lease === undefined) throw damaged(`a key has lease ${formatId(id)}, which does not exist`);
+        if (lease === undefined) throw corrupt(`a key has lease ${formatId(id)}, which does not exist`);
         this.#last = lease;
       }
       leaseOf.set(key, lease);
@@ -228,6 +228,6 @@ function notFound(id: LeaseId): StoreError {
   return new StoreError("LEASE_NOT_FOUND", { details: { leaseId: id } });
 }
 
-function damaged(what: string): StoreError {
+function corrupt(what: string): StoreError {
   return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is damaged: ${what}` });
 }

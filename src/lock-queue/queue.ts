@@ -12,14 +12,14 @@ import type { LeaseId, Revision } from "../base/ids.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RangeRequest, Request } from "../protocol/requests.ts";
 import type { OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
-import type { Wait } from "./retry.ts";
+import type { CallContext } from "./retry.ts";
 
 /** Retries an idempotent request until it gets a response or a non-retryable error, or until the call is cancelled. */
-export type Ask = <Q extends Request>(request: Q) => Promise<QueueResponse<Q>>;
+export type RetryingSend = <Q extends Request>(request: Q) => Promise<QueueResponse<Q>>;
 
 export type QueueResponse<Q extends Request> = Response<ResultOf<Q>> & {
   /** True if an earlier attempt got no response, and may have been applied. */
-  readonly isRepeated: boolean;
+  readonly isRetried: boolean;
 };
 
 /** Sends a request once. */
@@ -28,14 +28,14 @@ export type Send = <Q extends Request>(
   call: { readonly signal: AbortSignal },
 ) => Promise<Response<ResultOf<Q>>>;
 
-export function asking(wait: Wait, send: Send): Ask {
+export function withRetries(context: CallContext, send: Send): RetryingSend {
   return (request) => {
-    let isRepeated = false;
-    return wait.persist(async (call) => {
+    let isRetried = false;
+    return context.retry(async (call) => {
       try {
-        return { ...(await send(request, call)), isRepeated };
+        return { ...(await send(request, call)), isRetried: isRetried };
       } catch (error) {
-        isRepeated ||= StoreError.is(error) && error.outcome !== "rejected";
+        isRetried ||= StoreError.is(error) && error.outcome !== "rejected";
         throw error;
       }
     });
@@ -43,7 +43,7 @@ export function asking(wait: Wait, send: Send): Ask {
 }
 
 /** A key whose deletion is awaited, at revision `from` or later. */
-export interface Sought {
+export interface AwaitedKey {
   readonly key: Uint8Array;
   readonly from: number;
 }
@@ -52,7 +52,7 @@ export interface Sought {
  * Resolves with the first of these keys that is deleted. Resolves with `undefined` if a compaction has removed the
  * events. The caller must then read the keys again.
  */
-export type Deletion = (sought: readonly Sought[]) => Promise<Uint8Array | undefined>;
+export type WaitForDeletion = (awaited: readonly AwaitedKey[]) => Promise<Uint8Array | undefined>;
 
 const SLASH = 0x2f;
 
@@ -147,8 +147,8 @@ export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined
 export async function waitUntilFirst(
   queueKey: QueueKey,
   token: Revision,
-  ask: Ask,
-  deletion: Deletion,
+  sendWithRetries: RetryingSend,
+  deletion: WaitForDeletion,
   mayWaitFor: MayWaitFor,
 ): Promise<ResponseHeader> {
   const { kind, prefix, key, lease } = queueKey;
@@ -156,7 +156,7 @@ export async function waitUntilFirst(
   /** The newest revision at which `key` is known to exist. */
   let seen: number = token;
   for (;;) {
-    const { header, result } = await ask(predecessor);
+    const { header, result } = await sendWithRetries(predecessor);
     const before = result.kvs[0];
     mayWaitFor(queueKey, before);
     if (before !== undefined) {
@@ -168,12 +168,12 @@ export async function waitUntilFirst(
       if (gone !== undefined && equalBytes(gone, key)) break;
       if (gone !== undefined) continue;
     }
-    const mine = await ask<RangeRequest>({ kind: "range", key });
+    const mine = await sendWithRetries<RangeRequest>({ kind: "range", key });
     if (mine.result.kvs[0]?.createRevision !== token) break;
     if (before === undefined) return mine.header;
     seen = mine.header.revision;
   }
-  const { result } = await ask({ kind: "leaseTimeToLive", id: lease } as const);
+  const { result } = await sendWithRetries({ kind: "leaseTimeToLive", id: lease } as const);
   throw result.ttl === -1 ? sessionLost(kind, lease) : queueKeyLost(kind);
 }
 

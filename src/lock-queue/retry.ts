@@ -15,42 +15,42 @@ export interface WaitOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-export interface Repeating {
+export interface RetryPolicy {
   readonly clock: Clock;
   /** True if a retry of the same step may succeed. */
-  readonly isTemporary: (error: unknown) => boolean;
+  readonly isRetryable: (error: unknown) => boolean;
   /** The backoff in milliseconds after this many failed attempts. */
-  readonly pauseMs: (attempts: number) => number;
+  readonly backoffMs: (attempts: number) => number;
   /** A step is no longer retried after this many milliseconds. Default: no limit. */
-  readonly patienceMs?: number | undefined;
+  readonly retryTimeoutMs?: number | undefined;
 }
 
 /** Declare it with `using`, so that its timer and its listeners are removed. */
-export class Wait implements Disposable {
-  readonly #repeating: Repeating;
+export class CallContext implements Disposable {
+  readonly #policy: RetryPolicy;
   readonly #abort = new AbortController();
-  readonly #forget: readonly (() => void)[];
+  readonly #unsubscribers: readonly (() => void)[];
   readonly #timer: Timer | undefined;
   /** The error that cancelled the context. */
   ended: StoreError | undefined;
-  #isHurried = false;
-  #hasDone = false;
+  #isAbandoned = false;
+  #hasSucceeded = false;
 
   /**
    * If an owner signal aborts, the context is cancelled with its reason, or with `CANCELLED` if that reason is not a
    * `StoreError`.
    */
-  constructor(repeating: Repeating, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
-    this.#repeating = repeating;
+  constructor(policy: RetryPolicy, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
+    this.#policy = policy;
     const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
-    this.#forget = [
+    this.#unsubscribers = [
       ...owners.map((owner) =>
         onceAborted(owner, () => (StoreError.is(owner?.reason) ? this.end(owner.reason) : cancel(owner?.reason))),
       ),
       onceAborted(signal, () => cancel(signal?.reason)),
     ];
     if (timeoutMs !== undefined) {
-      this.#timer = repeating.clock.after(timeoutMs, () => this.end(new StoreError("DEADLINE_EXCEEDED")));
+      this.#timer = policy.clock.after(timeoutMs, () => this.end(new StoreError("DEADLINE_EXCEEDED")));
     }
   }
 
@@ -71,31 +71,31 @@ export class Wait implements Disposable {
   }
 
   /**
-   * Call this when the caller has given up. If an attempt may have been applied, `persist` keeps retrying until it gets
-   * a response, which the caller needs to undo the step. Otherwise `persist` makes no further attempt.
+   * Call this when the caller has given up. If an attempt may have been applied, `retry` keeps retrying until it gets
+   * a response, which the caller needs to undo the step. Otherwise `retry` makes no further attempt.
    */
-  hurry(): void {
-    this.#isHurried = true;
+  abandon(): void {
+    this.#isAbandoned = true;
   }
 
   /**
    * Retries an idempotent step until it succeeds or fails permanently. If any attempt may have been applied, the
    * outcome of the error is "unknown".
    */
-  async persist<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
-    const { clock, isTemporary, pauseMs, patienceMs = Infinity } = this.#repeating;
-    const giveUpAt = clock.now() + patienceMs;
+  async retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+    const { clock, isRetryable, backoffMs: pauseMs, retryTimeoutMs = Infinity } = this.#policy;
+    const giveUpAt = clock.now() + retryTimeoutMs;
     let isUncertain = false;
     for (let attempts = 1; ; attempts++) {
       if (this.ended !== undefined) throw asUnknown(this.ended, isUncertain);
-      if (this.#isHurried && !isUncertain && !this.#hasDone) throw new StoreError("CANCELLED");
+      if (this.#isAbandoned && !isUncertain && !this.#hasSucceeded) throw new StoreError("CANCELLED");
       try {
-        const answer = await attempt({ signal: this.signal });
-        this.#hasDone = true;
-        return answer;
+        const response = await attempt({ signal: this.signal });
+        this.#hasSucceeded = true;
+        return response;
       } catch (error) {
         if (StoreError.is(error) && error.outcome !== "rejected") isUncertain = true;
-        if (this.ended === undefined && (!isTemporary(error) || clock.now() >= giveUpAt)) {
+        if (this.ended === undefined && (!isRetryable(error) || clock.now() >= giveUpAt)) {
           throw asUnknown(error, isUncertain);
         }
         if (this.ended !== undefined) continue;
@@ -105,10 +105,10 @@ export class Wait implements Disposable {
   }
 
   /** Backs off before the retry of a step that failed with `error`. Throws the error if it is not retryable. */
-  async pauseAfter(error: unknown): Promise<void> {
-    const { isTemporary, pauseMs } = this.#repeating;
+  async backoffAfter(error: unknown): Promise<void> {
+    const { isRetryable, backoffMs: pauseMs } = this.#policy;
     this.throwIfEnded();
-    if (!isTemporary(error)) throw error;
+    if (!isRetryable(error)) throw error;
     await this.pause(pauseMs(1));
     this.throwIfEnded();
   }
@@ -121,16 +121,16 @@ export class Wait implements Disposable {
   /** Resolves early if the context is cancelled. */
   async pause(ms: number): Promise<void> {
     const over = deferred<void>();
-    const timer = this.#repeating.clock.after(ms, over.resolve);
-    const forget = onceAborted(this.signal, over.resolve);
+    const timer = this.#policy.clock.after(ms, over.resolve);
+    const unsubscribe = onceAborted(this.signal, over.resolve);
     await over.promise;
     timer.cancel();
-    forget();
+    unsubscribe();
   }
 
   [Symbol.dispose](): void {
     this.#timer?.cancel();
-    for (const forget of this.#forget) forget();
+    for (const unsubscribe of this.#unsubscribers) unsubscribe();
   }
 }
 

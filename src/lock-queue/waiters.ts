@@ -9,10 +9,7 @@ import type { Revision } from "../base/ids.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import {
-  type Ask,
-  asking,
   createdAt,
-  type Deletion,
   first,
   firstOf,
   isQueueKeyLost,
@@ -20,16 +17,19 @@ import {
   type QueueKey,
   type QueueResponse,
   queueOf,
+  type RetryingSend,
   requireLease,
   type Send,
+  type WaitForDeletion,
   waitUntilFirst,
+  withRetries,
 } from "./queue.ts";
-import type { Wait, WaitOptions } from "./retry.ts";
+import type { CallContext, WaitOptions } from "./retry.ts";
 
 /**
  * A caller that gives up waits at most this long for the deletion of its key. The deletion continues in the background.
  */
-export const TIDY_MS = 5_000;
+export const CLEANUP_TIMEOUT_MS = 5_000;
 
 /** A key in a queue, and the callers that share it. */
 interface SharedKey {
@@ -37,7 +37,7 @@ interface SharedKey {
   readonly token: Revision;
   /** The key's mod revision, as known to these callers. */
   written: Revision;
-  readonly callers: Set<Stay>;
+  readonly callers: Set<QueueWaiter>;
   /**
    * True if the lease may still need the key after these callers have left: the key existed before they came, or one of
    * them acquired the lock and its call has finished. While such a key is first in the queue, a caller that gives up
@@ -47,7 +47,7 @@ interface SharedKey {
 }
 
 /** One caller that uses a key. */
-export interface Stay {
+export interface QueueWaiter {
   readonly queueKey: QueueKey;
   readonly sharedKey: SharedKey;
 }
@@ -55,7 +55,7 @@ export interface Stay {
 /** A caller that wants the lock or the leadership. */
 export interface QueueCaller {
   /** Cancelled when the caller gives up. */
-  readonly wait: Wait;
+  readonly context: CallContext;
   /**
    * After a lost response, the lease may have a key with this caller's value in the queue. Returns whether this caller
    * created the key with this create revision. Default: true.
@@ -64,11 +64,11 @@ export interface QueueCaller {
   /**
    * Creates a context for steps that must finish even if the caller gives up. An abandoned key would block the queue.
    */
-  readonly lasting: (options?: WaitOptions) => Wait;
+  readonly detached: (options?: WaitOptions) => CallContext;
   readonly send: Send;
   /** Sends the request that deletes the key, even if the caller has lost its permission by then. Default: `send`. */
-  readonly tidy?: Send | undefined;
-  readonly deletion: Deletion;
+  readonly sendCleanup?: Send | undefined;
+  readonly deletion: WaitForDeletion;
   /** Default: `requireLease`. */
   readonly mayWaitFor?: MayWaitFor | undefined;
   /**
@@ -77,16 +77,16 @@ export interface QueueCaller {
    */
   readonly revoke?: (() => Promise<boolean>) | undefined;
   /** Called when the caller's key is in the queue. */
-  readonly entered?: (stay: Stay) => void;
+  readonly entered?: (waiter: QueueWaiter) => void;
 }
 
-export interface Turn {
-  readonly stay: Stay;
+export interface Acquisition {
+  readonly waiter: QueueWaiter;
   /** The header of the response that confirmed that the caller holds the lock or is the leader. */
   readonly header: ResponseHeader;
 }
 
-interface Entered extends Turn {
+interface Entered extends Acquisition {
   /** The first key of the queue. A new candidate has not read the queue yet. */
   readonly oldest: KeyValue | undefined;
   readonly isFirst: boolean;
@@ -102,67 +102,75 @@ interface QueueKeyState {
 }
 
 /** Resumes with the key that an earlier call got. The key is deleted when the new caller leaves. */
-export function resumed(queueKey: QueueKey, token: Revision): Stay {
+export function resumed(queueKey: QueueKey, token: Revision): QueueWaiter {
   return { queueKey, sharedKey: { token, written: token, callers: new Set(), isKept: false } };
 }
 
 export class Waiters {
-  readonly #present = new Map<string, QueueKeyState>();
+  readonly #states = new Map<string, QueueKeyState>();
 
   /**
    * Enters the queue and waits for the lock or the leadership. On failure, deletes the key, unless its lease may still
    * need it. If the key may remain, and its lease may hold the lock or the leadership, the outcome of the error is
    * "unknown".
    */
-  async take(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Turn> {
-    const turn = await this.#take(queueKey, value, caller, true);
-    return turn!;
+  async take(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Acquisition> {
+    const acquisition = await this.#take(queueKey, value, caller, true);
+    return acquisition!;
   }
 
   /** Like `take`, but leaves the queue and returns `undefined` if another lease holds the lock or the leadership. */
-  tryTake(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Turn | undefined> {
+  tryTake(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller): Promise<Acquisition | undefined> {
     return this.#take(queueKey, value, caller, false);
   }
 
-  async #take(queueKey: QueueKey, value: Uint8Array, caller: QueueCaller, waits: boolean): Promise<Turn | undefined> {
-    const giveUp = async (stay: Stay): Promise<boolean> => {
-      using lasting = caller.lasting();
-      return await this.#giveUp(stay, asking(lasting, caller.tidy ?? caller.send));
+  async #take(
+    queueKey: QueueKey,
+    value: Uint8Array,
+    caller: QueueCaller,
+    waits: boolean,
+  ): Promise<Acquisition | undefined> {
+    const giveUp = async (waiter: QueueWaiter): Promise<boolean> => {
+      using detached = caller.detached();
+      return await this.#giveUp(waiter, withRetries(detached, caller.sendCleanup ?? caller.send));
     };
-    caller.wait.throwIfEnded();
+    caller.context.throwIfEnded();
     // Entering has its own context: if the caller gives up, only the response shows whether there is a key to delete.
-    const lasting = caller.lasting();
-    const entering = this.#enter(queueKey, value, asking(lasting, caller.send), caller.hasCreated);
-    entering.catch(() => {}).finally(() => lasting[Symbol.dispose]());
+    const detached = caller.detached();
+    const entering = this.#enter(queueKey, value, withRetries(detached, caller.send), caller.hasCreated);
+    entering.catch(() => {}).finally(() => detached[Symbol.dispose]());
     let entered: Entered | undefined;
     try {
-      entered = await caller.wait.until(entering);
-      const { stay, oldest, isFirst } = entered;
-      caller.entered?.(stay);
+      entered = await caller.context.until(entering);
+      const { waiter, oldest, isFirst } = entered;
+      caller.entered?.(waiter);
       if (isFirst) return entered;
       const { mayWaitFor = requireLease } = caller;
       mayWaitFor(queueKey, oldest);
       if (waits) {
-        const ask = asking(caller.wait, caller.send);
-        return { stay, header: await waitUntilFirst(queueKey, stay.sharedKey.token, ask, caller.deletion, mayWaitFor) };
+        const sendWithRetries = withRetries(caller.context, caller.send);
+        return {
+          waiter,
+          header: await waitUntilFirst(queueKey, waiter.sharedKey.token, sendWithRetries, caller.deletion, mayWaitFor),
+        };
       }
-      if (await caller.wait.until(giveUp(stay))) return undefined;
+      if (await caller.context.until(giveUp(waiter))) return undefined;
     } catch (error) {
       if (!StoreError.is(error)) throw error;
       if (isQueueKeyLost(error)) {
-        if (entered !== undefined) this.drop(entered.stay);
+        if (entered !== undefined) this.drop(entered.waiter);
         await caller.revoke?.();
         throw error;
       }
-      lasting.hurry();
-      using patience = caller.lasting({ timeoutMs: TIDY_MS });
-      const isBack =
+      detached.abandon();
+      using cleanupTimeout = caller.detached({ timeoutMs: CLEANUP_TIMEOUT_MS });
+      const isRolledBack =
         caller.revoke?.() ??
         entering.then(
-          ({ stay }) => giveUp(stay),
+          ({ waiter }) => giveUp(waiter),
           (reason) => StoreError.is(reason) && reason.outcome === "rejected",
         );
-      throw forCaller(error, (await patience.until(isBack).catch(() => false)) ? "rejected" : "unknown");
+      throw forCaller(error, (await cleanupTimeout.until(isRolledBack).catch(() => false)) ? "rejected" : "unknown");
     }
     // The key was kept because it is now first in the queue. So try again.
     return this.#take(queueKey, value, caller, waits);
@@ -172,42 +180,44 @@ export class Waiters {
   #enter(
     queueKey: QueueKey,
     value: Uint8Array,
-    ask: Ask,
+    sendWithRetries: RetryingSend,
     hasCreated: NonNullable<QueueCaller["hasCreated"]> = () => true,
   ): Promise<Entered> {
     const { kind, prefix, key, lease } = queueKey;
     const put: RequestOp = { kind: "put", key, value, lease };
     // As in etcd's concurrency package, a lock reads the oldest key in the same transaction, and a campaign reads it
     // afterwards.
-    const look = kind === "lock" ? [first(prefix)] : [];
-    return this.#step(queueKey, async (presence) => {
+    const readOldest = kind === "lock" ? [first(prefix)] : [];
+    return this.#step(queueKey, async (state) => {
       for (;;) {
-        const entered = await ask<TxnRequest>({
+        const entered = await sendWithRetries<TxnRequest>({
           kind: "txn",
           compare: [createdAt(key, 0)],
-          success: [put, ...look],
-          failure: [{ kind: "range", key }, ...look],
+          success: [put, ...readOldest],
+          failure: [{ kind: "range", key }, ...readOldest],
         });
         const { succeeded, results } = entered.result;
         const found = succeeded ? undefined : firstOf(results[0]);
         let { header } = entered;
         const token = found?.createRevision ?? header.revision;
-        const oldest = firstOf(found === undefined || kind === "lock" ? results[1] : (await ask(first(prefix))).result);
+        const oldest = firstOf(
+          found === undefined || kind === "lock" ? results[1] : (await sendWithRetries(first(prefix))).result,
+        );
         const isFirst = oldest?.createRevision === token;
-        const known = presence.sharedKey?.token === token ? presence.sharedKey : undefined;
+        const known = state.sharedKey?.token === token ? state.sharedKey : undefined;
         // After a lost response, the key may be this caller's own. A different value shows that another process created
         // it.
         const isOwn = found?.modRevision === token && equalBytes(found.value, value) && hasCreated(token);
-        const isCreator = found === undefined || (entered.isRepeated && isOwn);
+        const isCreator = found === undefined || (entered.isRetried && isOwn);
         const sharedKey = known ?? {
           token,
           written: found?.modRevision ?? token,
-          callers: new Set<Stay>(),
+          callers: new Set<QueueWaiter>(),
           isKept: !isCreator,
         };
         if (!isCreator && (known === undefined || !isFirst || !equalBytes(found.value, value))) {
           // Write the key again. If an earlier call of this lease gives up, it sees the new revision and keeps the key.
-          const written = await ask<TxnRequest>({
+          const written = await sendWithRetries<TxnRequest>({
             ...{ kind: "txn", compare: [createdAt(key, token)], success: [put], failure: [] },
           });
           // The key was deleted in the meantime, so enter again, at the end of the queue.
@@ -215,10 +225,10 @@ export class Waiters {
           header = written.header;
           sharedKey.written = header.revision;
         }
-        const stay: Stay = { queueKey, sharedKey };
-        sharedKey.callers.add(stay);
-        presence.sharedKey = sharedKey;
-        return { stay, header, oldest, isFirst };
+        const waiter: QueueWaiter = { queueKey, sharedKey };
+        sharedKey.callers.add(waiter);
+        state.sharedKey = sharedKey;
+        return { waiter, header, oldest, isFirst };
       }
     });
   }
@@ -229,23 +239,23 @@ export class Waiters {
    * If a response was lost, the key may be gone because an earlier attempt deleted it. `isAlive` says that the session
    * is still alive. In that case, the key existed until that attempt.
    */
-  async leave(stay: Stay, ask: Ask, isAlive: boolean): Promise<boolean> {
-    const { key } = stay.queueKey;
-    const removed = await this.#leave(stay, ask, ({ token }) => ({
+  async leave(waiter: QueueWaiter, sendWithRetries: RetryingSend, isAlive: boolean): Promise<boolean> {
+    const { key } = waiter.queueKey;
+    const removed = await this.#leave(waiter, sendWithRetries, ({ token }) => ({
       ...{ kind: "txn", compare: [createdAt(key, token)], success: [{ kind: "deleteRange", key }], failure: [] },
     }));
-    if (removed !== undefined) return removed.result.succeeded || (removed.isRepeated && isAlive);
-    const { result } = await ask<RangeRequest>({ kind: "range", key });
-    return result.kvs[0]?.createRevision === stay.sharedKey.token;
+    if (removed !== undefined) return removed.result.succeeded || (removed.isRetried && isAlive);
+    const { result } = await sendWithRetries<RangeRequest>({ kind: "range", key });
+    return result.kvs[0]?.createRevision === waiter.sharedKey.token;
   }
 
   /**
    * Called when a caller gives up. Returns false if the key is kept because the lease may have acquired the lock
    * through another call.
    */
-  async #giveUp(stay: Stay, ask: Ask): Promise<boolean> {
-    const { key, prefix } = stay.queueKey;
-    const left = await this.#leave(stay, ask, ({ token, written, isKept }) => {
+  async #giveUp(waiter: QueueWaiter, sendWithRetries: RetryingSend): Promise<boolean> {
+    const { key, prefix } = waiter.queueKey;
+    const left = await this.#leave(waiter, sendWithRetries, ({ token, written, isKept }) => {
       const asWritten: Compare = { key, result: "equal", target: "mod", modRevision: written };
       const success: readonly RequestOp[] = [{ kind: "deleteRange", key }];
       const remove: TxnRequest = { kind: "txn", compare: [createdAt(key, token), asWritten], success, failure: [] };
@@ -254,58 +264,58 @@ export class Waiters {
       const isFirst = { ...queueOf(prefix), result: "greater", target: "create", createRevision: token - 1 } as const;
       return { kind: "txn", compare: [createdAt(key, token), isFirst], success: [], failure: [remove] };
     });
-    return !(stay.sharedKey.isKept && left?.result.succeeded === true);
+    return !(waiter.sharedKey.isKept && left?.result.succeeded === true);
   }
 
   /** Removes the caller, but leaves the key to its lease. */
-  keep(stay: Stay): void {
-    stay.sharedKey.isKept = true;
-    this.drop(stay);
+  keep(waiter: QueueWaiter): void {
+    waiter.sharedKey.isKept = true;
+    this.drop(waiter);
   }
 
   /** Removes the caller without a request. Its key is already deleted, or is still needed. */
-  drop(stay: Stay): void {
-    stay.sharedKey.callers.delete(stay);
-    this.#forget(toByteString(stay.queueKey.key));
+  drop(waiter: QueueWaiter): void {
+    waiter.sharedKey.callers.delete(waiter);
+    this.#forget(toByteString(waiter.queueKey.key));
   }
 
   /** Returns the response to `removal`. If other callers still share the key, keeps it and returns `undefined`. */
   #leave(
-    stay: Stay,
-    ask: Ask,
+    waiter: QueueWaiter,
+    sendWithRetries: RetryingSend,
     removal: (sharedKey: SharedKey) => TxnRequest,
   ): Promise<QueueResponse<TxnRequest> | undefined> {
-    const { queueKey, sharedKey } = stay;
-    return this.#step(queueKey, async (presence) => {
+    const { queueKey, sharedKey } = waiter;
+    return this.#step(queueKey, async (state) => {
       const { callers } = sharedKey;
-      if (callers.size > (callers.has(stay) ? 1 : 0)) {
-        callers.delete(stay);
+      if (callers.size > (callers.has(waiter) ? 1 : 0)) {
+        callers.delete(waiter);
         return undefined;
       }
-      const removed = await ask(removal(sharedKey));
-      callers.delete(stay);
-      if (presence.sharedKey === sharedKey) presence.sharedKey = undefined;
+      const removed = await sendWithRetries(removal(sharedKey));
+      callers.delete(waiter);
+      if (state.sharedKey === sharedKey) state.sharedKey = undefined;
       return removed;
     });
   }
 
-  async #step<T>({ key }: QueueKey, step: (presence: QueueKeyState) => Promise<T>): Promise<T> {
+  async #step<T>({ key }: QueueKey, step: (state: QueueKeyState) => Promise<T>): Promise<T> {
     const name = toByteString(key);
-    const presence = this.#present.get(name) ?? { sharedKey: undefined, last: Promise.resolve(), steps: 0 };
-    this.#present.set(name, presence);
-    const done = presence.last.then(() => step(presence));
-    presence.last = done.catch(() => {});
-    presence.steps += 1;
+    const state = this.#states.get(name) ?? { sharedKey: undefined, last: Promise.resolve(), steps: 0 };
+    this.#states.set(name, state);
+    const done = state.last.then(() => step(state));
+    state.last = done.catch(() => {});
+    state.steps += 1;
     try {
       return await done;
     } finally {
-      presence.steps -= 1;
+      state.steps -= 1;
       this.#forget(name);
     }
   }
 
   #forget(name: string): void {
-    const presence = this.#present.get(name);
-    if (presence?.steps === 0 && (presence.sharedKey?.callers.size ?? 0) === 0) this.#present.delete(name);
+    const state = this.#states.get(name);
+    if (state?.steps === 0 && (state.sharedKey?.callers.size ?? 0) === 0) this.#states.delete(name);
   }
 }

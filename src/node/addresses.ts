@@ -42,8 +42,8 @@ export function addressesOf(options: AddressOptions, name: string, peers: readon
       );
     }
     if (secure && listeners.clients === undefined) throw noCertificate(listenClientUrl);
-    const isGuarded = secure && listeners.clients?.asks === true;
-    if (!isLoopback(host) && !isGuarded && !insecure) {
+    const requiresCertificates = secure && listeners.clients?.requiresCertificate === true;
+    if (!isLoopback(host) && !requiresCertificates && !insecure) {
       throw badConfig(
         `${listenClientUrl} is not a loopback address, and everybody who reaches it may read and write everything: ask clients for certificates (tls.trustedCaFile, --trusted-ca-file), or allow this (insecure, --insecure)`,
       );
@@ -61,8 +61,8 @@ export function addressesOf(options: AddressOptions, name: string, peers: readon
       );
     }
     if (secure && listeners.members === undefined) throw noCertificate(listenPeerUrl);
-    const isGuarded = secure && listeners.members?.asks === true;
-    if (!isLoopback(host) && !isGuarded && secret === undefined) {
+    const requiresCertificates = secure && listeners.members?.requiresCertificate === true;
+    if (!isLoopback(host) && !requiresCertificates && secret === undefined) {
       throw badConfig(
         `${listenPeerUrl} is not a loopback address: members need certificates there (tls.trustedCaFile, --trusted-ca-file), or a cluster secret (secret, --secret-file)`,
       );

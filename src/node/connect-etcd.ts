@@ -8,7 +8,7 @@ import { httpUrl } from "../protocol/urls.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 import { get } from "../transport/node/http-get.ts";
 import { dialHttp2, type Http2DialOptions } from "../transport/node/http2-client.ts";
-import { speaksOtherwise } from "../transport/node/websocket.ts";
+import { isNotHttp1 } from "../transport/node/websocket.ts";
 
 export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "signal" | "credentials"> &
   Pick<ConnectionOptions, "username" | "password" | "token" | "exactlyOnce">;
@@ -19,43 +19,49 @@ export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "sign
  * counts as etcd. Before that conclusion, `/version` is retried once, because a member that is just starting may have
  * rejected the first request.
  */
-export async function serverAt(url: string, how: Http2DialOptions): Promise<"etcd" | "quorate" | undefined> {
-  const server = await versionAt(url, how);
+export async function detectServer(
+  url: string,
+  dialOptions: Http2DialOptions,
+): Promise<"etcd" | "quorate" | undefined> {
+  const server = await versionAt(url, dialOptions);
   if (server !== "no HTTP/1.1") return server;
   try {
-    (await dialHttp2(httpUrl(url), how)).close();
+    (await dialHttp2(httpUrl(url), dialOptions)).close();
   } catch {
     return undefined;
   }
-  const again = await versionAt(url, how);
+  const again = await versionAt(url, dialOptions);
   return again === "no HTTP/1.1" ? "etcd" : again;
 }
 
-async function versionAt(url: string, how: Http2DialOptions): Promise<"etcd" | "quorate" | "no HTTP/1.1" | undefined> {
+async function versionAt(
+  url: string,
+  dialOptions: Http2DialOptions,
+): Promise<"etcd" | "quorate" | "no HTTP/1.1" | undefined> {
   try {
-    const version: unknown = JSON.parse(await get(`${httpUrl(url)}/version`, how));
+    const version: unknown = JSON.parse(await get(`${httpUrl(url)}/version`, dialOptions));
     if (typeof version !== "object" || version === null || !("etcdserver" in version)) return undefined;
     return "quorate" in version ? "quorate" : "etcd";
   } catch (error) {
-    return speaksOtherwise(error) ? "no HTTP/1.1" : undefined;
+    return isNotHttp1(error) ? "no HTTP/1.1" : undefined;
   }
 }
 
 export async function dialEtcd(
   url: string,
-  how: Http2DialOptions,
+  dialOptions: Http2DialOptions,
   options: EtcdOptions,
   clock: Clock,
 ): Promise<ClientChannel> {
-  refuseForEtcd(options);
-  const { timeoutMs, signal } = how;
-  const caller = await dialHttp2(httpUrl(url), how);
+  checkEtcdOptions(options);
+  const { timeoutMs, signal } = dialOptions;
+  const caller = await dialHttp2(httpUrl(url), dialOptions);
   const credentials = credentialsOf(options);
   return openEtcdChannel(caller, { ...options, clock, timeoutMs, signal, credentials });
 }
 
 /** Throws for an option that etcd does not support. */
-export function refuseForEtcd({ exactlyOnce }: EtcdOptions): void {
+export function checkEtcdOptions({ exactlyOnce }: EtcdOptions): void {
   if (exactlyOnce !== true) return;
   throw new StoreError("NOT_SUPPORTED_BY_ETCD", {
     message:

@@ -2,7 +2,7 @@
  * `connect` creates a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts).
  */
 import { badConfig, StoreError } from "../base/errors.ts";
-import { check, object, oneOf, type Shape } from "../base/validate.ts";
+import { check, object, oneOf, type Schema } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from "../client/connection.ts";
@@ -16,7 +16,7 @@ import { NodeRandom } from "../platform/node/random.ts";
 import { parseAddress } from "../transport/address.ts";
 import { connectChannel } from "../transport/client-channel.ts";
 import type { Tls } from "../transport/node/tls.ts";
-import { speaksOtherwise, WebSocketNetwork } from "../transport/node/websocket.ts";
+import { isNotHttp1, WebSocketNetwork } from "../transport/node/websocket.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
 
 /** Options of `connect()`. */
@@ -31,7 +31,7 @@ export type ConnectOptions = ConnectionOptions & {
   readonly protocol?: "quorate" | "etcd" | undefined;
 };
 
-const OPTIONS: Shape<ConnectOptions> = object({
+const OPTIONS: Schema<ConnectOptions> = object({
   ...CONNECTION,
   tls: CLIENT_TLS,
   protocol: oneOf<NonNullable<ConnectOptions["protocol"]>>({ quorate: true, etcd: true }),
@@ -72,7 +72,7 @@ async function checkForEtcd(endpoints: readonly string[], options: ConnectOption
   if (foreign !== undefined) {
     throw badConfig(`${foreign} is an address for quorate's own protocol: etcd's begin with http://`);
   }
-  const { refuseForEtcd } = await import("./connect-etcd.ts");
+  const { checkEtcdOptions: refuseForEtcd } = await import("./connect-etcd.ts");
   refuseForEtcd(options);
 }
 
@@ -94,10 +94,9 @@ function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined
         return await connectChannel(connection, { ...channel, clock, timeoutMs, signal });
       } catch (error) {
         const isWithoutWebSocket =
-          StoreError.is(error, "UNAVAILABLE") &&
-          (error.details.httpStatus !== undefined || speaksOtherwise(error.cause));
+          StoreError.is(error, "UNAVAILABLE") && (error.details.httpStatus !== undefined || isNotHttp1(error.cause));
         if (!isWithoutWebSocket) throw error;
-        const server = await (await import("./connect-etcd.ts")).serverAt(url, { timeoutMs, signal, tls });
+        const server = await (await import("./connect-etcd.ts")).detectServer(url, { timeoutMs, signal, tls });
         // A 5xx status is transient: a member sends it while it shuts down.
         if (server === "quorate" && Number(error.details.httpStatus) < 500) throw withoutWebSockets(endpoint, error);
         isEtcd = server === "etcd" && options.protocol !== "quorate" && !isWebSocket(endpoint);

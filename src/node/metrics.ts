@@ -6,7 +6,7 @@ import { statfs } from "node:fs/promises";
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { descriptorLimit, openDescriptors } from "../platform/node/fd-limit.ts";
 import { startedAt } from "../platform/node/real-time.ts";
-import { MetricsSink, type ProcessFigures } from "../server/metrics/histograms.ts";
+import { MetricsSink, type ProcessStats } from "../server/metrics/histograms.ts";
 import type { ProcessMetrics } from "./process-metrics.ts";
 
 const RESOLUTION_MS = 20;
@@ -23,50 +23,50 @@ export class NodeMetrics extends MetricsSink {
   readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
   #system = { openFds: 0, diskFreeBytes: 0, diskBytes: 0 };
-  #more: Promise<ProcessMetrics> | undefined;
+  #processMetrics: Promise<ProcessMetrics> | undefined;
 
   constructor(options: NodeMetricsOptions = {}) {
     super();
     this.#o = options;
     this.#delay.enable();
-    void this.#askSystem();
+    void this.#refreshSystemStats();
   }
 
-  override process(): ProcessFigures {
+  override process(): ProcessStats {
     const { expiresAt } = this.#o;
     const { user, system } = process.cpuUsage();
     const limit = descriptorLimit();
     const { clients = 0, peers = 0 } = expiresAt?.() ?? {};
-    const figures = {
+    const stats = {
       cpuMs: (user + system) / 1_000,
       memoryBytes: process.memoryUsage.rss(),
       ...this.#system,
       maxFds: limit === Infinity ? 0 : limit,
-      eventLoopDelayP99Us: lateUs(this.#delay.percentile(99)),
-      eventLoopDelayMaxUs: lateUs(this.#delay.max),
+      eventLoopDelayP99Us: lagUs(this.#delay.percentile(99)),
+      eventLoopDelayMaxUs: lagUs(this.#delay.max),
       startedAt,
       clientCertificateExpiresAt: clients,
       peerCertificateExpiresAt: peers,
     };
     this.#delay.reset();
-    void this.#askSystem();
-    return figures;
+    void this.#refreshSystemStats();
+    return stats;
   }
 
-  async #askSystem(): Promise<void> {
+  async #refreshSystemStats(): Promise<void> {
     const [openFds, disk] = await Promise.all([openDescriptors(), spaceAt(this.#o.dir)]);
     this.#system = { openFds, ...disk };
   }
 
-  override async render(figures: () => string): Promise<string> {
-    this.#more ??= import("./process-metrics.ts").then(({ ProcessMetrics }) => new ProcessMetrics());
-    const more = await this.#more;
-    return [more.text(), figures(), ...this.histograms.map((histogram) => histogram.text())].join("");
+  override async render(stats: () => string): Promise<string> {
+    this.#processMetrics ??= import("./process-metrics.ts").then(({ ProcessMetrics }) => new ProcessMetrics());
+    const more = await this.#processMetrics;
+    return [more.text(), stats(), ...this.histograms.map((histogram) => histogram.text())].join("");
   }
 
   close(): void {
     this.#delay.disable();
-    this.#more?.then(
+    this.#processMetrics?.then(
       (more) => more.close(),
       () => {}, // `render` has reported the error
     );
@@ -74,10 +74,10 @@ export class NodeMetrics extends MetricsSink {
 }
 
 /** The lag of one tick of Node.js's timer. Node.js reports the time since the previous tick, in nanoseconds. */
-const lateUs = (beat: number): number => Math.max(0, beat / 1_000 - RESOLUTION_MS * 1_000);
+const lagUs = (tickNs: number): number => Math.max(0, tickNs / 1_000 - RESOLUTION_MS * 1_000);
 
 /** 0 for an in-memory member, and while the directory does not exist. */
-async function spaceAt(dir: string | undefined): Promise<Pick<ProcessFigures, "diskFreeBytes" | "diskBytes">> {
+async function spaceAt(dir: string | undefined): Promise<Pick<ProcessStats, "diskFreeBytes" | "diskBytes">> {
   const disk = dir === undefined ? undefined : await statfs(dir).catch(() => undefined);
   if (disk === undefined) return { diskFreeBytes: 0, diskBytes: 0 };
   return { diskFreeBytes: disk.bavail * disk.bsize, diskBytes: disk.blocks * disk.bsize };

@@ -6,13 +6,13 @@ import { printable } from "../base/printable.ts";
 import {
   check,
   flag,
-  having,
   object,
   recordOf,
-  type Shape,
-  shape,
+  type Schema,
+  schema,
   signal as signalShape,
   text,
+  withMethods,
 } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import { ENDPOINTS } from "../client/connection.ts";
@@ -20,21 +20,21 @@ import { inProcessClient } from "../client/in-process.ts";
 import type { Disk } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { diagnostics } from "../platform/node/diagnostics.ts";
-import { reportFewDescriptors } from "../platform/node/fd-limit.ts";
+import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
 import type { ExpectedClaims } from "../platform/node/jwt.ts";
-import { typedAnywhere } from "../platform/node/own-command.ts";
+import { runnableAnywhere } from "../platform/node/own-command.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
-import { placeFor } from "../replica/bootstrap.ts";
+import { findSelfIn } from "../replica/bootstrap.ts";
 import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
-import { NOT_FOR_CLIENTS } from "../server/listeners/websocket.ts";
+import { RESERVED_FDS } from "../server/listeners/websocket.ts";
 import { SERVER_FIELDS, type ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { isSameAddress, parseListenAddress } from "../transport/address.ts";
-import { reachedAt } from "../transport/node/advertise-address.ts";
+import { advertiseUrlOf } from "../transport/node/advertise-address.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { addressesOf } from "./addresses.ts";
@@ -103,11 +103,11 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly signal?: AbortSignal | undefined;
 }
 
-const claim = shape<string>("text that is not empty", (value) => typeof value === "string" && value !== "");
+const claim = schema<string>("text that is not empty", (value) => typeof value === "string" && value !== "");
 
-const OPTIONS: Shape<NodeOptions> = object({
+const OPTIONS: Schema<NodeOptions> = object({
   ...SERVER_FIELDS,
-  dir: shape<string>("a path", (value) => typeof value === "string" && value !== ""),
+  dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
   name: text,
   peers: STATIC_MEMBERS,
   token: text,
@@ -119,14 +119,14 @@ const OPTIONS: Shape<NodeOptions> = object({
   jwtAudience: claim,
   jwtIssuer: claim,
   reroute: recordOf(text),
-  log: having<Logger>("a logger", "debug", "info", "warn", "error"),
+  log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
 });
-const CLIENT_OPTIONS: Shape<NonNullable<Parameters<Node["client"]>[0]>> = object({
+const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = object({
   exactlyOnce: flag,
   user: text,
 });
-const CLOSE_OPTIONS: Shape<NonNullable<Parameters<Node["close"]>[0]>> = object({ transferLeadership: flag });
+const CLOSE_OPTIONS: Schema<NonNullable<Parameters<Node["close"]>[0]>> = object({ transferLeadership: flag });
 
 /** Loaded lazily, because members with a data directory do not need this module's library. */
 async function memoryDisk(base: World): Promise<Disk> {
@@ -138,7 +138,7 @@ async function memoryDisk(base: World): Promise<Disk> {
 function withOwnCommand(error: unknown): unknown {
   if (!StoreError.is(error) || error.details.command === undefined) return error;
   const { code, outcome, details, cause } = error;
-  const command = typedAnywhere(String(details.command));
+  const command = runnableAnywhere(String(details.command));
   const message = error.message.replace(String(details.command), () => command);
   return new StoreError(code, { outcome, message, cause, details: { ...details, command } });
 }
@@ -170,7 +170,7 @@ async function joinCluster(options: NodeOptions): Promise<Extract<Bootstrap, { r
   if (listenPeerUrl === undefined) {
     throw badConfig("a joining member needs a peer address (listenPeerUrl)");
   }
-  const ownUrl = options.advertisePeerUrl ?? (await reachedAt(parseListenAddress(listenPeerUrl)));
+  const ownUrl = options.advertisePeerUrl ?? (await advertiseUrlOf(parseListenAddress(listenPeerUrl)));
   const isOwn = ({ peerUrls }: Member): boolean => peerUrls.some((url) => isSameAddress(url, ownUrl));
   const { trustedCaFile, certFile, keyFile, insecureSkipVerify } = options.tls ?? {};
   // Without `certFile`, the certificates are only for the peer port, and clients do not use TLS.
@@ -182,7 +182,7 @@ async function joinCluster(options: NodeOptions): Promise<Extract<Bootstrap, { r
     ({ result } = await client.request({ kind: "memberList", linearizable: true }, { signal }));
   }
   const { members, peerClusterId } = result;
-  const { id } = placeFor(name ?? "default", ownUrl, members);
+  const { id } = findSelfIn(name ?? "default", ownUrl, members);
   return { kind: "join", id, clusterId: peerClusterId!, members };
 }
 
@@ -266,8 +266,8 @@ export class Node implements AsyncDisposable {
       bootstrap = { kind: "alone" };
     }
     const aborted = deferred<void>();
-    const forget = onceAborted(signal, aborted.resolve);
-    reportFewDescriptors(log, NOT_FOR_CLIENTS);
+    const unsubscribe = onceAborted(signal, aborted.resolve);
+    warnOnLowFdLimit(log, RESERVED_FDS);
     const metrics = new NodeMetrics({ expiresAt: secured?.expiresAt, dir });
     try {
       const server = await Server.open(
@@ -286,7 +286,7 @@ export class Node implements AsyncDisposable {
       if (StoreError.is(error, "STOPPED")) throwIfAborted();
       throw error;
     } finally {
-      forget();
+      unsubscribe();
     }
   }
 

@@ -2,11 +2,11 @@ import { deferred } from "../base/deferred.ts";
 import { badConfig } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, count, flag, func, leading, object, type Shape, text } from "../base/validate.ts";
+import { check, count, firstArgument, flag, func, object, type Schema, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import { SNAPSHOT, type SnapshotOptions } from "../client/snapshot.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
-import { readFilePieces, writeFileWhole } from "../platform/node/files.ts";
+import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
@@ -24,8 +24,8 @@ export interface SaveOptions extends SnapshotOptions {
   readonly onProgress?: ((bytes: number, estimatedBytes: number) => void) | undefined;
 }
 
-const SAVE_OPTIONS: Shape<SaveOptions> = object({ ...SNAPSHOT, onProgress: func() });
-const RESTORE_OPTIONS: Shape<RestoreSnapshotOptions> = object(
+const SAVE_OPTIONS: Schema<SaveOptions> = object({ ...SNAPSHOT, onProgress: func() });
+const RESTORE_OPTIONS: Schema<RestoreSnapshotOptions> = object(
   {
     file: text,
     dir: text,
@@ -51,7 +51,7 @@ const RESTORE_OPTIONS: Shape<RestoreSnapshotOptions> = object(
  * const { revision } = await saveSnapshot(client, "backup.snap");
  */
 export async function saveSnapshot(client: Client, file: string, options: SaveOptions = {}): Promise<SnapshotSummary> {
-  check(leading<Client>("a client", "snapshot"), client, "client");
+  check(firstArgument<Client>("a client", "snapshot"), client, "client");
   check(text, file, "file");
   check(SAVE_OPTIONS, options);
   const { onProgress, ...taking } = options;
@@ -66,7 +66,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
       onProgress?.(written, Math.max(written, estimatedBytes));
     }
   };
-  await writeFileWhole(file, counted(), async (part) => {
+  await writeFileAtomically(file, counted(), async (part) => {
     summary.resolve(await snapshotStatus(part));
   });
   return summary.promise;
@@ -105,7 +105,7 @@ async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
-  return printable(await inspectSnapshot(readFilePieces(file), nodeChecksum));
+  return printable(await inspectSnapshot(readFileChunks(file), nodeChecksum));
 }
 
 /** Options of `restoreSnapshot()`. */
@@ -174,7 +174,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   if (peers !== undefined && token === undefined) {
     throw badConfig("a restored cluster needs a token of its own");
   }
-  const restored = await restoreDataDir(nodeWorld({ dir }), () => readFilePieces(file), {
+  const restored = await restoreDataDir(nodeWorld({ dir }), () => readFileChunks(file), {
     name,
     bootstrap: peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: token!, members: peers },
     bumpRevision,

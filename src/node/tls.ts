@@ -1,5 +1,5 @@
 import { badConfig } from "../base/errors.ts";
-import { flag, object, type Shape, text } from "../base/validate.ts";
+import { flag, object, type Schema, text } from "../base/validate.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Tls, TlsFiles } from "../transport/node/tls.ts";
 
@@ -59,14 +59,14 @@ export interface MemberTls {
   readonly insecureSkipVerify?: boolean | undefined;
 }
 
-export const CLIENT_TLS: Shape<ClientTls> = object({
+export const CLIENT_TLS: Schema<ClientTls> = object({
   trustedCaFile: text,
   certFile: text,
   keyFile: text,
   insecureSkipVerify: flag,
 });
 
-export const MEMBER_TLS: Shape<MemberTls> = object({
+export const MEMBER_TLS: Schema<MemberTls> = object({
   certFile: text,
   keyFile: text,
   trustedCaFile: text,
@@ -82,7 +82,7 @@ export const MEMBER_TLS: Shape<MemberTls> = object({
 export interface ListenerTls {
   readonly files: TlsFiles;
   /** Whether callers must present a certificate. */
-  readonly asks: boolean;
+  readonly requiresCertificate: boolean;
 }
 
 /** The TLS settings of each port that has a certificate. Throws `BAD_CONFIG` if options contradict each other. */
@@ -99,16 +99,20 @@ export function listenersOf(tls: MemberTls = {}): { readonly clients?: ListenerT
   return { ...(clients === undefined ? {} : { clients }), ...(members === undefined ? {} : { members }) };
 }
 
-function listenerOf(files: TlsFiles, asks: boolean | undefined, prefix: "" | "peer"): ListenerTls | undefined {
+function listenerOf(
+  files: TlsFiles,
+  requiresCertificate: boolean | undefined,
+  prefix: "" | "peer",
+): ListenerTls | undefined {
   const name = (field: string): string =>
     prefix === "" ? `tls.${field}` : `tls.peer${field[0]!.toUpperCase()}${field.slice(1)}`;
   const { certFile, keyFile, trustedCaFile } = files;
   requirePair(files, name);
-  if (asks === true && trustedCaFile === undefined) {
+  if (requiresCertificate === true && trustedCaFile === undefined) {
     throw badConfig(`${name("clientCertAuth")} needs ${name("trustedCaFile")}: which authority signs them?`);
   }
   if (certFile === undefined || keyFile === undefined) return undefined;
-  return { files, asks: asks ?? trustedCaFile !== undefined };
+  return { files, requiresCertificate: requiresCertificate ?? trustedCaFile !== undefined };
 }
 
 function requirePair({ certFile, keyFile }: TlsFiles, name: (field: string) => string): void {
@@ -127,7 +131,7 @@ export async function openMemberTls(
   const open = (listener: ListenerTls | undefined) =>
     listener === undefined
       ? undefined
-      : { credentials: new CertificateFiles(listener.files, log), asksCertificates: listener.asks };
+      : { credentials: new CertificateFiles(listener.files, log), requiresClientCert: listener.requiresCertificate };
   const [ofClients, ofMembers] = [open(clients), open(members)];
   // A member without a certificate may still dial members that have one, and must verify their certificates.
   const dialling =

@@ -25,7 +25,7 @@ export function sleep(clock: Clock, ms: number): Promise<void> {
  * Implements `Clock.every` at a fixed rate. After a late call, the next wait is shorter. Missed calls are coalesced
  * into one.
  */
-export function steady(clock: Pick<Clock, "now" | "after">, ms: number, callback: () => void): Timer {
+export function fixedRateTimer(clock: Pick<Clock, "now" | "after">, ms: number, callback: () => void): Timer {
   let due = clock.now() + ms;
   let isCancelled = false;
   let timer: Timer;
@@ -46,17 +46,17 @@ export function steady(clock: Pick<Clock, "now" | "after">, ms: number, callback
 }
 
 /** A power of two, so that the steps add up without rounding errors. */
-const PATIENCE_STEPS = 8;
+const TIMEOUT_STEPS = 8;
 
 /**
  * A timeout that does not count long pauses of this process. Use it to wait for responses, because a paused process
  * cannot receive any. For deadlines use `after`.
  */
-export function patience(clock: Clock, ms: number, callback: () => void): Timer {
+export function pauseAwareTimeout(clock: Clock, ms: number, callback: () => void): Timer {
   let steps = 0;
-  const timer = clock.every(ms / PATIENCE_STEPS, () => {
+  const timer = clock.every(ms / TIMEOUT_STEPS, () => {
     steps += 1;
-    if (steps < PATIENCE_STEPS) return;
+    if (steps < TIMEOUT_STEPS) return;
     timer.cancel();
     callback();
   });
@@ -82,7 +82,7 @@ export class OwnedClock implements Clock {
   }
 
   after(ms: number, callback: () => void): Timer {
-    if (this.#ended) return OVER;
+    if (this.#ended) return NOOP_TIMER;
     const timer = this.#owned(
       this.#clock.after(ms, () => {
         this.#timers.delete(timer);
@@ -93,7 +93,7 @@ export class OwnedClock implements Clock {
   }
 
   every(ms: number, callback: () => void): Timer {
-    return this.#ended ? OVER : this.#owned(this.#clock.every(ms, callback));
+    return this.#ended ? NOOP_TIMER : this.#owned(this.#clock.every(ms, callback));
   }
 
   defer(callback: () => void): void {
@@ -118,4 +118,4 @@ export class OwnedClock implements Clock {
   }
 }
 
-const OVER: Timer = { cancel() {} };
+const NOOP_TIMER: Timer = { cancel() {} };

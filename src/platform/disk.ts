@@ -30,7 +30,7 @@ export interface DatabaseWriter {
   put(key: Uint8Array, value: Uint8Array): void;
   del(key: Uint8Array): void;
   /** Yields to the event loop. Await it regularly while you add thousands of operations. */
-  turn(): Promise<void>;
+  yieldToEventLoop(): Promise<void>;
   /** Writes all operations atomically, and closes the writer. With `sync`, resolves once they are on stable storage. */
   write(options: { readonly sync: boolean }): Promise<void>;
   /** Closes the writer without writing. */
@@ -67,7 +67,7 @@ export interface DatabaseLog {
    */
   getSync(key: Uint8Array, from: number, length: number): Uint8Array | undefined;
   /** Closes the file until the next read. Each read leaves it open. */
-  rest(): void;
+  closeFile(): void;
 }
 
 /** A small file that is written in place. */

@@ -1,6 +1,6 @@
 /**
  * An in-memory disk with fault injection, for the simulator and for members without a data directory. `live` is what
- * readers see, and `kept` is what survives a power loss. Each call completes in a later event loop iteration of the
+ * readers see, and `durable` is what survives a power loss. Each call completes in a later event loop iteration of the
  * given clock.
  *
  * `crash` simulates a power loss, and `release` a crash of the process alone. After either of them, calls on old
@@ -56,7 +56,7 @@ export interface CrashOptions {
 /** A call that is in flight or not synced yet. */
 interface DiskEffect {
   /** Makes the change visible to readers. Undefined once it is. */
-  show: (() => void) | undefined;
+  makeVisible: (() => void) | undefined;
   /** Makes the change durable. `part` in (0, 1]: the fraction of a write to a file that survives. */
   readonly keep: (whole: boolean, part: number) => void;
   readonly tearable: boolean;
@@ -65,28 +65,28 @@ interface DiskEffect {
 }
 
 /** With more unsynced writes than this, the oldest are written back, as in a real kernel. */
-const UNSYNCED_MAX = 64;
+const MAX_UNSYNCED = 64;
 
 class DatabaseItem {
   readonly kind = "database";
   live: Tree = emptyTree();
-  kept: Tree = emptyTree();
-  /** For each key, the sequence number of the last operation in `kept`. An older operation must not undo it. */
+  durable: Tree = emptyTree();
+  /** For each key, the sequence number of the last operation in `durable`. An older operation must not undo it. */
   readonly order = new Map<string, number>();
   bytes = 0;
   busyUntil = 0;
-  /** The process that has it open, as a value of `MemoryDisk.life`. */
+  /** The process that has it open, as a value of `MemoryDisk.processEpoch`. */
   openIn: number | undefined;
   /** Some of its files are missing. */
-  damaged = false;
+  isCorrupt = false;
   /** True if the database was reopened after a write. LevelDB then has the records in tables. */
   hasTables = false;
 
   /** A copy of the state that would survive a power loss. */
   copy(): DatabaseItem {
     const copy = new DatabaseItem();
-    copy.kept = this.kept.clone();
-    copy.damaged = this.damaged;
+    copy.durable = this.durable.clone();
+    copy.isCorrupt = this.isCorrupt;
     copy.hasTables = this.hasTables;
     return copy;
   }
@@ -108,8 +108,8 @@ class DatabaseItem {
     for (const [key, value] of ops) {
       if ((this.order.get(key) ?? 0) > sequence) continue;
       if (!alone) this.order.set(key, sequence);
-      if (value === undefined) this.kept.delete(key);
-      else this.kept.set(key, value);
+      if (value === undefined) this.durable.delete(key);
+      else this.durable.set(key, value);
     }
     if (alone) this.order.clear();
   }
@@ -118,18 +118,18 @@ class DatabaseItem {
 class FileItem {
   readonly kind = "file";
   live: Uint8Array;
-  kept: Uint8Array;
+  durable: Uint8Array;
   busyUntil = 0;
 
   constructor(size: number) {
     this.live = new Uint8Array(size);
-    this.kept = new Uint8Array(size);
+    this.durable = new Uint8Array(size);
   }
 
   /** A copy of the state that would survive a power loss. */
   copy(): FileItem {
     const copy = new FileItem(0);
-    copy.kept = this.kept.slice();
+    copy.durable = this.durable.slice();
     return copy;
   }
 }
@@ -165,12 +165,12 @@ export class MemoryDisk implements Disk {
   readonly #random: Random;
   readonly #latency: { readonly read: Latency; readonly write: Latency; readonly sync: Latency };
   #names = new Map<string, DiskItem>();
-  #keptNames = new Map<string, DiskItem>();
+  #durableNames = new Map<string, DiskItem>();
   /** In-flight and unsynced calls, in the order in which they began. */
   #effects = new Set<DiskEffect>();
   #unsynced: DiskEffect[] = [];
   /** @internal The number of the current process. `crash` and `release` begin the next one. */
-  life: number = 1;
+  processEpoch: number = 1;
   /** The process that holds the disk's lock. */
   #lockedIn: number | undefined;
   /** @internal The sequence number of the last write to a database. */
@@ -200,41 +200,41 @@ export class MemoryDisk implements Disk {
       if (keep === "holes" && this.#random.next() < 0.5) continue;
       effect.keep(false, tear && effect.tearable ? Math.max(0.01, this.#random.next()) : 1);
     }
-    this.#names = new Map(this.#keptNames);
+    this.#names = new Map(this.#durableNames);
     for (const item of this.#names.values()) {
       if (item.kind === "database") {
-        item.live = item.kept.clone();
+        item.live = item.durable.clone();
         item.order.clear();
         item.bytes = 0;
         for (const [key, value] of item.live.entries()) item.bytes += key.length + value.length;
-      } else if (item.kind === "file") item.live = item.kept.slice();
+      } else if (item.kind === "file") item.live = item.durable.slice();
     }
-    this.#begin();
+    this.#startProcess();
   }
 
   /** Simulates `kill -9`: releases locks. Each call in flight may or may not take effect. Nothing becomes durable. */
   release(): void {
     for (const effect of this.#effects) {
-      if (effect.show === undefined) continue;
+      if (effect.makeVisible === undefined) continue;
       if (this.#random.next() < 0.5) {
-        effect.show();
-        effect.show = undefined;
+        effect.makeVisible();
+        effect.makeVisible = undefined;
         this.#unsynced.push(effect);
       } else this.#effects.delete(effect);
     }
-    this.#begin(this.#effects, this.#unsynced);
+    this.#startProcess(this.#effects, this.#unsynced);
   }
 
   /**
    * Takes a checkpoint of the durable state. The returned function rolls the disk back to it, like restoring the
    * snapshot of a virtual machine. Call it while no process runs.
    */
-  remember(): () => void {
+  checkpoint(): () => void {
     const copied = (names: ReadonlyMap<string, DiskItem>): Map<string, DiskItem> =>
       new Map([...names].map(([name, item]) => [name, item.kind === "directory" ? item : item.copy()]));
-    const saved = copied(this.#keptNames);
+    const saved = copied(this.#durableNames);
     return () => {
-      this.#keptNames = copied(saved);
+      this.#durableNames = copied(saved);
       this.crash({ keepUnsynced: "none" });
     };
   }
@@ -266,41 +266,41 @@ export class MemoryDisk implements Disk {
   }
 
   /** Flips one bit of a stored value or file at or below `path`, and returns where. Undefined if there is none. */
-  flip(path: string = ""): string | undefined {
+  flipBit(path: string = ""): string | undefined {
     const found = [...this.#names].filter(([name, item]) => within(name, path) && sizeOf(item) > 0);
     if (found.length === 0) return undefined;
-    const [name, item] = found[this.#draw(found.length)]!;
+    const [name, item] = found[this.#randomInt(found.length)]!;
     const change = (bytes: Uint8Array): [Uint8Array, number] => {
       const changed = bytes.slice();
-      const at = this.#draw(bytes.length);
-      changed[at]! ^= 1 << this.#draw(8);
+      const at = this.#randomInt(bytes.length);
+      changed[at]! ^= 1 << this.#randomInt(8);
       return [changed, at];
     };
     if (item.kind === "file") {
       const [changed, at] = change(item.live);
       item.live = changed;
-      item.kept = changed.slice();
+      item.durable = changed.slice();
       return `${name} byte ${at}`;
     }
     if (item.kind === "directory") return undefined;
-    const key = [...item.live.keys()][this.#draw(item.live.size)]!;
+    const key = [...item.live.keys()][this.#randomInt(item.live.size)]!;
     const value = item.live.get(key)!;
     if (value.length === 0) return undefined;
     const [changed, at] = change(value);
     item.live.set(key, changed);
-    if (item.kept.has(key)) item.kept.set(key, changed);
+    if (item.durable.has(key)) item.durable.set(key, changed);
     return `${name} key ${[...fromByteString(key)].join(".")} byte ${at}`;
   }
 
   lock(): Promise<DiskLock> {
     return this.read(() => {
-      const life = this.life;
-      if (this.#lockedIn === life) throw new StoreError("DATA_DIR_IN_USE");
-      this.#lockedIn = life;
+      const processEpoch = this.processEpoch;
+      if (this.#lockedIn === processEpoch) throw new StoreError("DATA_DIR_IN_USE");
+      this.#lockedIn = processEpoch;
       const close = (): void => {
-        if (this.#lockedIn === life) this.#lockedIn = undefined;
+        if (this.#lockedIn === processEpoch) this.#lockedIn = undefined;
       };
-      return { close: () => (life === this.life ? this.read(close) : never) };
+      return { close: () => (processEpoch === this.processEpoch ? this.read(close) : never) };
     });
   }
 
@@ -309,14 +309,14 @@ export class MemoryDisk implements Disk {
     options: { readonly create: boolean; readonly writeBufferBytes?: number },
   ): Promise<Database> {
     const opened = (item: DatabaseItem): Database => {
-      if (item.damaged) throw missing(path);
-      if (item.openIn === this.life) {
+      if (item.isCorrupt) throw missingError(path);
+      if (item.openIn === this.processEpoch) {
         throw new StoreError("DATA_DIR_IN_USE", {
           message: `quorate: the data directory is in use: ${path} is open`,
           details: { path },
         });
       }
-      item.openIn = this.life;
+      item.openIn = this.processEpoch;
       item.hasTables ||= item.live.size > 0;
       // Opening a LevelDB database also syncs its log and the directory entries beside it.
       this.sync(undefined);
@@ -326,19 +326,19 @@ export class MemoryDisk implements Disk {
     if (!options.create) {
       return this.read(() => {
         const item = this.#names.get(path);
-        if (item?.kind !== "database") throw missing(path);
+        if (item?.kind !== "database") throw missingError(path);
         return opened(item);
       });
     }
     const item = new DatabaseItem();
-    const life = this.life;
-    return this.#create(path, item).then(() => (life === this.life ? opened(item) : never));
+    const processEpoch = this.processEpoch;
+    return this.#create(path, item).then(() => (processEpoch === this.processEpoch ? opened(item) : never));
   }
 
   openLog(path: string): Promise<DatabaseLog | undefined> {
     return this.read(() => {
       const item = this.#names.get(path);
-      if (item?.kind !== "database" || item.damaged) throw missing(path);
+      if (item?.kind !== "database" || item.isCorrupt) throw missingError(path);
       if (item.hasTables) return undefined;
       return {
         bytes: item.bytes,
@@ -346,7 +346,7 @@ export class MemoryDisk implements Disk {
           const value = item.live.get(toByteString(key));
           return value === undefined || from + length > value.length ? undefined : value.slice(from, from + length);
         },
-        rest() {},
+        closeFile() {},
       };
     });
   }
@@ -355,7 +355,7 @@ export class MemoryDisk implements Disk {
     if (!options.create) {
       return this.read(() => {
         const item = this.#names.get(path);
-        if (item?.kind !== "file") throw missing(path);
+        if (item?.kind !== "file") throw missingError(path);
         return new MemoryFile(this, path, item);
       });
     }
@@ -382,28 +382,28 @@ export class MemoryDisk implements Disk {
     const item: DirectoryItem = { kind: "directory" };
     return this.change("make directory", path, "sync", 0, {
       check: () => this.#makeParents(path),
-      show: () => {
+      makeVisible: () => {
         if (!this.#names.has(path)) this.#names.set(path, item);
       },
       keep: () => {
-        if (!this.#keptNames.has(path)) this.#keptNames.set(path, item);
+        if (!this.#durableNames.has(path)) this.#durableNames.set(path, item);
       },
     });
   }
 
   remove(path: string): Promise<void> {
     return this.change("remove", path, "sync", 0, {
-      show: () => {
+      makeVisible: () => {
         for (const name of [...this.#names.keys()]) if (within(name, path)) this.#names.delete(name);
       },
       keep: (whole) => {
-        for (const [name, item] of [...this.#keptNames]) {
+        for (const [name, item] of [...this.#durableNames]) {
           if (!within(name, path)) continue;
           // After a power loss, only some of the files may be gone. Directories are removed last.
-          if (whole) this.#keptNames.delete(name);
+          if (whole) this.#durableNames.delete(name);
           else if (item.kind !== "directory" && this.#random.next() < 0.5) {
-            if (item.kind === "database" && this.#random.next() < 0.5) item.damaged = true;
-            else this.#keptNames.delete(name);
+            if (item.kind === "database" && this.#random.next() < 0.5) item.isCorrupt = true;
+            else this.#durableNames.delete(name);
           }
         }
       },
@@ -423,15 +423,15 @@ export class MemoryDisk implements Disk {
     return this.change("rename", from, "sync", 0, {
       check: () => {
         const names = [...this.#names.keys()];
-        if (!names.some((name) => within(name, from))) throw missing(from);
+        if (!names.some((name) => within(name, from))) throw missingError(from);
         const target = this.#names.get(to);
         const full = names.some((name) => name !== to && within(name, to));
-        if (full || target?.kind === "database") throw taken(to);
+        if (full || target?.kind === "database") throw existsError(to);
       },
-      show: () => {
+      makeVisible: () => {
         move(this.#names);
       },
-      keep: () => move(this.#keptNames),
+      keep: () => move(this.#durableNames),
     });
   }
 
@@ -449,12 +449,12 @@ export class MemoryDisk implements Disk {
     }
   }
 
-  #draw(below: number): number {
+  #randomInt(below: number): number {
     return Math.floor(this.#random.next() * below);
   }
 
-  #begin(effects: Set<DiskEffect> = new Set(), unsynced: DiskEffect[] = []): void {
-    this.life++;
+  #startProcess(effects: Set<DiskEffect> = new Set(), unsynced: DiskEffect[] = []): void {
+    this.processEpoch++;
     this.#effects = effects;
     this.#unsynced = unsynced;
     if (this.#held !== undefined) this.#held = [];
@@ -469,22 +469,22 @@ export class MemoryDisk implements Disk {
       if (found === undefined) {
         const item: DirectoryItem = { kind: "directory" };
         this.#names.set(above, item);
-        this.#keptNames.set(above, item);
-      } else if (found.kind === "file") throw taken(above);
+        this.#durableNames.set(above, item);
+      } else if (found.kind === "file") throw existsError(above);
     }
   }
 
   #create(path: string, item: DatabaseItem | FileItem): Promise<void> {
     return this.change(`create ${item.kind}`, path, "sync", sizeOf(item), {
       check: () => {
-        if (this.#names.has(path)) throw taken(path);
+        if (this.#names.has(path)) throw existsError(path);
         this.#makeParents(path);
       },
-      show: () => {
+      makeVisible: () => {
         this.#names.set(path, item);
       },
       keep: () => {
-        this.#keptNames.set(path, item);
+        this.#durableNames.set(path, item);
       },
     });
   }
@@ -502,14 +502,14 @@ export class MemoryDisk implements Disk {
 
   /** Runs `complete` after the call's latency, if its process is still alive. Calls on one item complete in order. */
   #later(latency: Latency, item: { busyUntil: number } | undefined, complete: () => void): void {
-    const life = this.life;
+    const processEpoch = this.processEpoch;
     const now = this.#clock.now();
     const before = item === undefined ? this.#metaBusyUntil : item.busyUntil;
     const due = Math.max(now + this.#delay(latency), before, this.#stallEnds);
     if (item === undefined) this.#metaBusyUntil = due;
     else item.busyUntil = due;
     const run = (): void => {
-      if (life !== this.life) return;
+      if (processEpoch !== this.processEpoch) return;
       if (this.#held !== undefined) this.#held.push(run);
       else if (this.#stallEnds > this.#clock.now()) this.#clock.after(this.#stallEnds - this.#clock.now(), run);
       else complete();
@@ -541,9 +541,9 @@ export class MemoryDisk implements Disk {
     item?: { busyUntil: number },
   ): Promise<void> {
     return new Promise((resolve, reject) => {
-      const life = this.life;
+      const processEpoch = this.processEpoch;
       const effect: DiskEffect = {
-        show: steps.show,
+        makeVisible: steps.makeVisible,
         keep: steps.keep,
         tearable: steps.tearable === true,
         item,
@@ -552,14 +552,14 @@ export class MemoryDisk implements Disk {
       const fail = (code: "DISK_FAILED" | "DISK_FULL"): void => {
         // A failed write may or may not take effect.
         if (this.#random.next() < 0.5) {
-          effect.show?.();
-          effect.show = undefined;
+          effect.makeVisible?.();
+          effect.makeVisible = undefined;
           this.#unsynced.push(effect);
         } else this.#effects.delete(effect);
         reject(new StoreError(code, { outcome: "unknown", details: { path, reason: "injected" } }));
       };
       this.onStep?.(`begin ${what}`, path);
-      if (life !== this.life) return;
+      if (processEpoch !== this.processEpoch) return;
       this.#later(level === "sync" ? this.#latency.sync : this.#latency.write, item, () => {
         const failing = this.#failing;
         if (failing !== undefined && within(path, failing.path)) {
@@ -579,8 +579,8 @@ export class MemoryDisk implements Disk {
           reject(error);
           return;
         }
-        effect.show?.();
-        effect.show = undefined;
+        effect.makeVisible?.();
+        effect.makeVisible = undefined;
         if (level === "sync") {
           // Syncing a directory also persists all earlier changes to directory entries.
           if (item === undefined) this.sync(undefined);
@@ -588,14 +588,14 @@ export class MemoryDisk implements Disk {
           this.#effects.delete(effect);
         } else {
           this.#unsynced.push(effect);
-          if (this.#unsynced.length > UNSYNCED_MAX) {
+          if (this.#unsynced.length > MAX_UNSYNCED) {
             const oldest = this.#unsynced[0]!;
             oldest.keep(false, 1);
             this.#forget(oldest);
           }
         }
         this.onStep?.(`end ${what}`, path);
-        if (life === this.life) resolve();
+        if (processEpoch === this.processEpoch) resolve();
       });
     });
   }
@@ -603,7 +603,7 @@ export class MemoryDisk implements Disk {
 
 interface ChangeSteps {
   readonly check?: () => void;
-  readonly show: () => void;
+  readonly makeVisible: () => void;
   /** `whole`: the call has completed. False if the power loss came before its completion, or before a sync. */
   readonly keep: (whole: boolean, part: number) => void;
   readonly tearable?: boolean;
@@ -613,14 +613,14 @@ function sizeOf(item: DiskItem): number {
   return item.kind === "database" ? item.live.size : item.kind === "file" ? item.live.length : 0;
 }
 
-function missing(path: string): StoreError {
+function missingError(path: string): StoreError {
   return new StoreError("DISK_FAILED", {
     message: `quorate: ${path} is missing`,
     details: { path, reason: "missing" },
   });
 }
 
-function taken(path: string): StoreError {
+function existsError(path: string): StoreError {
   return new StoreError("DISK_FAILED", { message: `quorate: ${path} exists`, details: { path, reason: "exists" } });
 }
 
@@ -629,40 +629,40 @@ abstract class OpenItem<I extends DatabaseItem | FileItem> {
   protected readonly host: MemoryDisk;
   protected readonly path: string;
   protected readonly item: I;
-  protected readonly life: number;
+  protected readonly processEpoch: number;
   protected isClosed = false;
 
   constructor(host: MemoryDisk, path: string, item: I) {
     this.host = host;
     this.path = path;
     this.item = item;
-    this.life = host.life;
+    this.processEpoch = host.processEpoch;
   }
 
   close(): Promise<void> {
-    return this.ask(() => {
+    return this.runRead(() => {
       this.isClosed = true;
     });
   }
 
   protected get isDead(): boolean {
-    return this.life !== this.host.life;
+    return this.processEpoch !== this.host.processEpoch;
   }
 
-  protected gone(): StoreError {
+  protected closedError(): StoreError {
     return new StoreError("DISK_FAILED", {
       message: `quorate: ${this.path} is closed`,
       details: { path: this.path, reason: "failed" },
     });
   }
 
-  protected ask<T>(step: () => T): Promise<T> {
+  protected runRead<T>(step: () => T): Promise<T> {
     return this.isDead ? never : this.host.read(step);
   }
 
   protected change(what: string, level: "write" | "sync", bytes: number, steps: ChangeSteps): Promise<void> {
     if (this.isDead) return never;
-    if (this.isClosed) return Promise.reject(this.gone());
+    if (this.isClosed) return Promise.reject(this.closedError());
     return this.host.change(what, this.path, level, bytes, steps, this.item);
   }
 }
@@ -689,14 +689,14 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
         list.push([toByteString(key), undefined]);
         bytes += key.length;
       },
-      turn: () => this.ask(() => {}),
+      yieldToEventLoop: () => this.runRead(() => {}),
       write: ({ sync }) => {
         const sequence = ++this.host.sequence;
         return this.change("batch", sync ? "sync" : "write", bytes, {
           check: () => {
-            if (this.isClosed) throw this.gone();
+            if (this.isClosed) throw this.closedError();
           },
-          show: () => this.item.apply(list),
+          makeVisible: () => this.item.apply(list),
           keep: (whole) => this.item.keep(sequence, list, whole && this.host.isSettled),
         });
       },
@@ -705,27 +705,27 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
   }
 
   getSync(key: Uint8Array): Uint8Array | undefined {
-    if (this.isClosed || this.isDead) throw this.gone();
+    if (this.isClosed || this.isDead) throw this.closedError();
     return this.item.live.get(toByteString(key))?.slice();
   }
 
   iterate(range: RangeOptions): DatabaseIterator {
-    if (this.isClosed) throw this.gone();
+    if (this.isClosed) throw this.closedError();
     return this.#iterator(this.item.live.clone(), range);
   }
 
   snapshot(): DatabaseSnapshot {
-    if (this.isClosed) throw this.gone();
+    if (this.isClosed) throw this.closedError();
     const tree = this.item.live.clone();
     return { iterate: (range) => this.#iterator(tree, range), close: () => Promise.resolve() };
   }
 
   sizeBytes(): Promise<number> {
-    return this.ask(() => this.item.bytes);
+    return this.runRead(() => this.item.bytes);
   }
 
   storedBytes(gte: Uint8Array, lt: Uint8Array): Promise<number> {
-    return this.ask(() => {
+    return this.runRead(() => {
       let bytes = 0;
       for (const [key, value] of select(this.item.live, { gte, lt })) bytes += key.length + value.length;
       return bytes;
@@ -734,12 +734,12 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
 
   /** Deleted records take no space here. */
   compact(_gte: Uint8Array, _lt: Uint8Array): Promise<void> {
-    return this.ask(() => {});
+    return this.runRead(() => {});
   }
 
   override close(): Promise<void> {
-    return this.ask(() => {
-      if (!this.isClosed && this.item.openIn === this.life) this.item.openIn = undefined;
+    return this.runRead(() => {
+      if (!this.isClosed && this.item.openIn === this.processEpoch) this.item.openIn = undefined;
       this.isClosed = true;
     });
   }
@@ -749,8 +749,8 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
     let closed = false;
     return {
       next: (count) =>
-        this.ask(() => {
-          if (closed || this.isClosed) throw this.gone();
+        this.runRead(() => {
+          if (closed || this.isClosed) throw this.closedError();
           const found: (readonly [Uint8Array, Uint8Array])[] = [];
           while (found.length < count) {
             const step = pairs.next();
@@ -785,8 +785,8 @@ function* select(tree: Tree, { gte, lt, reverse }: RangeOptions): Generator<[str
 
 class MemoryFile extends OpenItem<FileItem> implements DiskFile {
   read(): Promise<Uint8Array> {
-    return this.ask(() => {
-      if (this.isClosed) throw this.gone();
+    return this.runRead(() => {
+      if (this.isClosed) throw this.closedError();
       return this.item.live.slice();
     });
   }
@@ -795,12 +795,12 @@ class MemoryFile extends OpenItem<FileItem> implements DiskFile {
     const item = this.item;
     const bytes = given.slice();
     return this.change("write", "write", bytes.length, {
-      show: () => {
+      makeVisible: () => {
         item.live = written(item.live, position, bytes);
       },
       keep: (_whole, part) => {
         const length = part >= 1 ? bytes.length : Math.floor(bytes.length * part);
-        item.kept = written(item.kept, position, length === 0 ? EMPTY : bytes.subarray(0, length));
+        item.durable = written(item.durable, position, length === 0 ? EMPTY : bytes.subarray(0, length));
       },
       tearable: true,
     });
@@ -808,7 +808,7 @@ class MemoryFile extends OpenItem<FileItem> implements DiskFile {
 
   sync(): Promise<void> {
     return this.change("sync", "sync", 0, {
-      show: () => {},
+      makeVisible: () => {},
       keep: (whole) => {
         if (whole) this.host.sync(this.item);
       },

@@ -7,7 +7,7 @@ import type { Passwords } from "./passwords.ts";
 import type { Random } from "./random.ts";
 
 /** The member's web UI, as built. */
-export interface PageFile {
+export interface UiFile {
   readonly html: Uint8Array;
   /** `html`, compressed with gzip. */
   readonly gzip: Uint8Array;
@@ -17,7 +17,7 @@ export interface PageFile {
 
 export interface World {
   /** Undefined if this build has no web UI. */
-  readonly loadPage?: (() => Promise<PageFile | undefined>) | undefined;
+  readonly loadUi?: (() => Promise<UiFile | undefined>) | undefined;
   readonly clock: Clock;
   readonly random: Random;
   /**

@@ -74,7 +74,7 @@ export interface WatchStream {
 
 export const WATCH_WINDOW_BYTES: number = 1 << 20;
 
-export interface WatchOutlet {
+export interface WatchSender {
   /** Backpressure: false if events must wait until `ServedWatch.resume`. Other messages may always be sent. */
   readonly writable: boolean;
   send(response: WireWatchResponse): void;
@@ -101,7 +101,7 @@ export interface Channel {
    * Only in-process channels have this method. It serves a serializable read of one key synchronously, or returns
    * `undefined` if the caller must use `call`. Throws the errors of `call`.
    */
-  answerNow?(request: RangeRequest): Response<RangeResult> | undefined;
+  handleNow?(request: RangeRequest): Response<RangeResult> | undefined;
   /** Never throws: the receiver gets the errors. */
   watch(receiver: WatchReceiver, options?: WatchStreamOptions): WatchStream;
   /** Resolves once the channel can carry no more calls. Never rejects. */

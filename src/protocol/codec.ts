@@ -5,16 +5,16 @@
  */
 import { EMPTY } from "../base/bytes.ts";
 import {
+  ERRORS,
   type ErrorCode,
   type ErrorDetails,
-  FAILURES,
   malformedRequest,
   type Outcome,
   StoreError,
 } from "../base/errors.ts";
 import { type ClusterId, type MemberId, revision as mintRevision, NO_LEASE } from "../base/ids.ts";
 import { cluster, keyValue, readKeyValue } from "./common-messages.ts";
-import { writeAnswer, writeRequest } from "./fast-path.ts";
+import { writeRequest, writeResponse } from "./fast-path.ts";
 import {
   count,
   type Field,
@@ -64,7 +64,12 @@ export function encodeMessage<M extends { readonly kind: string }>(messages: Mes
   return writeRequest(message) ?? pack(messages.write(message));
 }
 
-function whole<T>(source: Uint8Array, start: number, form: { read(from: MsgpackReader): T }, sharesBytes?: boolean): T {
+function readWhole<T>(
+  source: Uint8Array,
+  start: number,
+  form: { read(from: MsgpackReader): T },
+  sharesBytes?: boolean,
+): T {
   const from = new MsgpackReader(source, start, sharesBytes);
   const value = form.read(from);
   from.end();
@@ -77,16 +82,16 @@ function whole<T>(source: Uint8Array, start: number, form: { read(from: MsgpackR
  */
 export function decodeRequest(source: Uint8Array, start: number = 0): Request {
   try {
-    return whole(source, start, REQUESTS, source[start + 1] === REQUESTS.numbers.put);
+    return readWhole(source, start, REQUESTS, source[start + 1] === REQUESTS.numbers.put);
   } catch (error) {
     throw malformedRequest(error);
   }
 }
 
 /** Returns a deep copy, validated like a request from a socket. Throws the errors of `encodeRequest`. */
-export function ownRequest<Q extends Request>(request: Q): Q {
+export function cloneRequest<Q extends Request>(request: Q): Q {
   try {
-    return whole(encodeRequest(request), 0, REQUESTS) as Q;
+    return readWhole(encodeRequest(request), 0, REQUESTS) as Q;
   } catch (error) {
     throw malformedRequest(error);
   }
@@ -99,7 +104,7 @@ function checkDepth({ success, failure }: TxnRequest, depth: number): void {
 }
 
 /** A deep copy, so that client and member share no memory. */
-export function ownResult<R extends Result>(result: R): R {
+export function cloneResult<R extends Result>(result: R): R {
   return decodeResult(encodeResult(result)) as R;
 }
 
@@ -125,7 +130,7 @@ function readHeader(from: MsgpackReader, stamp: Stamp | undefined): ResponseHead
 export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uint8Array {
   const { clusterId, memberId, revision, raftTerm } = header;
   return isKnown(header, stamp)
-    ? (writeAnswer(revision, raftTerm, result) ?? pack([null, null, revision, raftTerm, RESULTS.write(result)]))
+    ? (writeResponse(revision, raftTerm, result) ?? pack([null, null, revision, raftTerm, RESULTS.write(result)]))
     : pack([clusterId, memberId, revision, raftTerm, RESULTS.write(result)]);
 }
 
@@ -148,7 +153,7 @@ export function encodeResult(result: Result): Uint8Array {
 
 /** Throws `RangeError` for malformed bytes. */
 export function decodeResult(source: Uint8Array): Result {
-  return whole(source, 0, RESULTS);
+  return readWhole(source, 0, RESULTS);
 }
 
 export const WATCH_REQUESTS: Messages<WatchRequest> = new Messages<WatchRequest>("kind of request", undefined, {
@@ -184,7 +189,7 @@ export function encodeWatchRequest(request: WatchRequest): Uint8Array {
 /** Throws `INVALID_REQUEST` for malformed bytes. */
 export function decodeWatchRequest(source: Uint8Array, start: number = 0): WatchRequest {
   try {
-    return whole(source, start, WATCH_REQUESTS);
+    return readWhole(source, start, WATCH_REQUESTS);
   } catch (error) {
     throw malformedRequest(error);
   }
@@ -225,7 +230,7 @@ export class SharedEvents {
     return [head, this.#bytes];
   }
 
-  forget(): void {
+  clear(): void {
     this.#events = undefined;
     this.#bytes = undefined;
   }
@@ -294,7 +299,7 @@ function readDeletion(from: MsgpackReader): KeyValue {
   return { key, createRevision: mintRevision(0), modRevision, version: 0, value: EMPTY, lease: NO_LEASE };
 }
 
-const ERROR_CODES = Object.keys(FAILURES) as readonly ErrorCode[];
+const ERROR_CODES = Object.keys(ERRORS) as readonly ErrorCode[];
 
 /**
  * A flat list of names, each followed by its value. A bigint becomes an array with one string, to distinguish it from a
@@ -322,7 +327,7 @@ function readBigint(from: MsgpackReader): bigint {
 }
 
 interface WireError {
-  /** The 1-based position in `FAILURES`. */
+  /** The 1-based position in `ERRORS`. */
   readonly code: number;
   readonly outcome: Outcome;
   readonly message?: string | undefined;
@@ -340,7 +345,7 @@ export function encodeError({ code, outcome, message, details }: StoreError): Ui
   const parts: WireError = {
     code: ERROR_CODES.indexOf(code) + 1,
     outcome,
-    message: message === FAILURES[code].message ? undefined : message,
+    message: message === ERRORS[code].message ? undefined : message,
     details: Object.keys(details).length === 0 ? undefined : details,
   };
   return pack(wireError.write(parts) as unknown[]);
@@ -348,7 +353,7 @@ export function encodeError({ code, outcome, message, details }: StoreError): Ui
 
 /** Throws `RangeError` for malformed bytes. */
 export function decodeError(source: Uint8Array, start: number = 0): StoreError {
-  const { code: number, ...rest } = whole(source, start, wireError);
+  const { code: number, ...rest } = readWhole(source, start, wireError);
   const code = ERROR_CODES[number - 1];
   if (code === undefined) throw new RangeError("unknown error code");
   return new StoreError(code, rest);
@@ -363,7 +368,7 @@ function readGreeting(from: MsgpackReader): number {
 }
 
 /** How many bytes a message may have in addition to the maximum request size. */
-export const MESSAGE_ROOM: number = 512 << 10;
+export const REQUEST_OVERHEAD: number = 512 << 10;
 
 /** The server's identity, and its limits for one connection. */
 export interface ServerHello extends Stamp {

@@ -43,10 +43,10 @@ export class MsgpackWriter {
     this.#longest = reuses ? CHUNK_BYTES : CHUNK_BYTES / 4;
   }
 
-  /** `most` is an upper bound on the message size in bytes. */
-  begin(most: number): void {
-    if (most > this.#longest) this.#use(new Uint8Array(most), 0);
-    else if (this.#chunkAt + most > this.#chunk.length) {
+  /** `maxBytes` is an upper bound on the message size in bytes. */
+  begin(maxBytes: number): void {
+    if (maxBytes > this.#longest) this.#use(new Uint8Array(maxBytes), 0);
+    else if (this.#chunkAt + maxBytes > this.#chunk.length) {
       this.#chunk = new Uint8Array(CHUNK_BYTES);
       this.#use(this.#chunk, 0);
     } else this.#use(this.#chunk, this.#chunkAt);
@@ -190,7 +190,7 @@ export class PackedRange implements RangeResult {
 }
 
 const writer = new MsgpackWriter(false);
-const answers = new MsgpackWriter(true);
+const responses = new MsgpackWriter(true);
 
 export function writeRequest(request: { readonly kind: string }): Uint8Array | undefined {
   if (request.kind === "put") return writePut(request as PutRequest);
@@ -266,38 +266,38 @@ export function readRequest(
  * Writes two nils in place of the cluster id and member id, which the client knows from the handshake. The bytes are
  * valid only until the next response is written.
  */
-export function writeAnswer(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
+export function writeResponse(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
   if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined)) return undefined;
   const packed = result instanceof PackedRange ? result.packed : undefined;
-  let most = 8 + 5 * HEAD_BYTES;
-  if (packed !== undefined) for (const { length } of packed) most += KEY_VALUE_BYTES + length;
+  let maxBytes = 8 + 5 * HEAD_BYTES;
+  if (packed !== undefined) for (const { length } of packed) maxBytes += KEY_VALUE_BYTES + length;
   else if (result.kind === "range")
-    for (const kv of result.kvs) most += KEY_VALUE_BYTES + kv.key.length + kv.value.length;
-  answers.begin(most);
-  answers.token(TOKEN.array | 5);
-  answers.token(TOKEN.nil);
-  answers.token(TOKEN.nil);
-  answers.counter(at);
-  answers.counter(raftTerm);
+    for (const kv of result.kvs) maxBytes += KEY_VALUE_BYTES + kv.key.length + kv.value.length;
+  responses.begin(maxBytes);
+  responses.token(TOKEN.array | 5);
+  responses.token(TOKEN.nil);
+  responses.token(TOKEN.nil);
+  responses.counter(at);
+  responses.counter(raftTerm);
   if (result.kind === "put") {
-    answers.token(TOKEN.array | 2);
-    answers.token(PUT);
-    answers.counter(result.revision);
+    responses.token(TOKEN.array | 2);
+    responses.token(PUT);
+    responses.counter(result.revision);
   } else {
-    answers.token(TOKEN.array | 5);
-    answers.token(RANGE);
-    answers.counter(result.revision);
-    answers.counter(result.count);
-    answers.token(result.more ? TOKEN.true : TOKEN.false);
-    answers.array((packed ?? result.kvs).length);
+    responses.token(TOKEN.array | 5);
+    responses.token(RANGE);
+    responses.counter(result.revision);
+    responses.counter(result.count);
+    responses.token(result.more ? TOKEN.true : TOKEN.false);
+    responses.array((packed ?? result.kvs).length);
     if (packed === undefined) for (const kv of result.kvs) writeKeyValue(kv);
-    else for (const one of packed) one.write(answers);
+    else for (const one of packed) one.write(responses);
   }
-  return answers.end();
+  return responses.end();
 }
 
 function writeKeyValue({ key, createRevision, modRevision, version, value, lease }: KeyValue): void {
-  answers.keyValue(key, 0, key.length, createRevision, modRevision, version, value, 0, lease);
+  responses.keyValue(key, 0, key.length, createRevision, modRevision, version, value, 0, lease);
 }
 
 export function readResult(from: MsgpackReader, number: number, length: number): Result | undefined {

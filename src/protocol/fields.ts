@@ -39,7 +39,7 @@ export type Numbers<W extends string = string> = Readonly<Record<W, number>>;
 export type FieldType =
   | ("bytes" | "text" | "url" | "boolean" | "int64" | "uint64" | "uint32")
   | ("id" | "lease" | "leaseStatus" | "header" | "noHeader")
-  | { readonly words: Numbers; readonly refusal: ErrorCode | undefined }
+  | { readonly words: Numbers; readonly errorCode: ErrorCode | undefined }
   | { readonly listOf: Field<never> }
   | { readonly rows: FieldRows }
   | { readonly choice: "request" | "response"; readonly kinds: readonly string[] };
@@ -94,13 +94,13 @@ function isSome(value: unknown): boolean {
 
 function checked<T>(
   form: FieldType,
-  isRight: (value: unknown) => boolean,
+  isValid: (value: unknown) => boolean,
   read: (from: MsgpackReader) => T,
 ): Field<T, never> {
   return {
     form,
     write(value) {
-      if (isRight(value)) return value;
+      if (isValid(value)) return value;
       throw new RangeError(`${typeof form === "string" ? form : "another value"} expected`);
     },
     read,
@@ -188,17 +188,17 @@ export const keys: Field<readonly Uint8Array[]> = {
 };
 
 /**
- * An enum field. For an unknown name, `write` throws a `StoreError` with the code `refusal`, or by default a
+ * An enum field. For an unknown name, `write` throws a `StoreError` with the code `errorCode`, or by default a
  * `RangeError`.
  */
-export function oneOf<W extends string>(numbers: Numbers<W>, what: string, refusal?: ErrorCode): Field<W> {
+export function oneOf<W extends string>(numbers: Numbers<W>, what: string, errorCode?: ErrorCode): Field<W> {
   const words: (W | undefined)[] = [];
   for (const word of Object.keys(numbers) as W[]) words[numbers[word]] = word;
   return {
-    form: { words: numbers, refusal },
+    form: { words: numbers, errorCode },
     write(word) {
       if (Object.hasOwn(numbers, word)) return numbers[word];
-      throw refusal === undefined ? new RangeError(`unknown ${what}`) : new StoreError(refusal);
+      throw errorCode === undefined ? new RangeError(`unknown ${what}`) : new StoreError(errorCode);
     },
     read(from) {
       const word = words[from.count()];
@@ -217,22 +217,22 @@ type Properties = Record<string, unknown>;
 
 class FieldTable<T extends object> {
   readonly #kind: string | undefined;
-  readonly #places: readonly NamedField[];
+  readonly #fields: readonly NamedField[];
   /** The minimum number of fields in a message. */
-  readonly #least: number;
+  readonly #minFields: number;
 
   constructor(fields: FieldsOf<T>, kind?: string) {
     this.#kind = kind;
-    this.#places = Object.entries(rowsOf(fields)).map(([name, row]) => ({
+    this.#fields = Object.entries(rowsOf(fields)).map(([name, row]) => ({
       name,
       field: fieldIn(row) as Field<unknown>,
     }));
-    this.#least = this.#places.findLastIndex(({ field }) => field.isOptional !== true) + 1;
+    this.#minFields = this.#fields.findLastIndex(({ field }) => field.isOptional !== true) + 1;
   }
 
   rekey(value: T, by: Rekey): T {
     const moved = { ...value } as Properties;
-    for (const { name, field } of this.#places) {
+    for (const { name, field } of this.#fields) {
       // Not from `moved`: a spread does not copy the getters of a class, such as `PackedRange.kvs`.
       const part = (value as Properties)[name];
       if (field.rekey !== undefined && isSome(part)) moved[name] = field.rekey(part, by);
@@ -245,8 +245,8 @@ class FieldTable<T extends object> {
     const out: unknown[] = number === undefined ? [] : [number];
     let length = out.length;
     // Not `for of`, which allocates an object per field until V8 has optimized it.
-    for (let i = 0; i < this.#places.length; i++) {
-      const { name, field } = this.#places[i]!;
+    for (let i = 0; i < this.#fields.length; i++) {
+      const { name, field } = this.#fields[i]!;
       const part = (value as Properties)[name];
       const written = part === undefined || part === null ? undefined : field.write(part);
       if (written !== undefined) length = out.push(written);
@@ -258,11 +258,11 @@ class FieldTable<T extends object> {
   }
 
   read(from: MsgpackReader, length: number): T {
-    if (length > this.#places.length) throw new UnknownError("too many fields");
-    if (length < this.#least) throw new RangeError("too few fields");
+    if (length > this.#fields.length) throw new UnknownError("too many fields");
+    if (length < this.#minFields) throw new RangeError("too few fields");
     const value: Properties = this.#kind === undefined ? {} : { kind: this.#kind };
     for (let i = 0; i < length; i++) {
-      const { name, field } = this.#places[i]!;
+      const { name, field } = this.#fields[i]!;
       if (field.isOptional === true && from.nil()) continue;
       const read = field.read(from);
       if (read !== undefined) value[name] = read;
@@ -295,7 +295,7 @@ export type MessageTable<M extends Kinded> = {
  * A fast path for messages of the kind `number`. If it returns `undefined`, it has consumed nothing, and the table
  * decodes the message.
  */
-export type ReadDirect<M> = (from: MsgpackReader, number: number, length: number) => M | undefined;
+export type FastPathReader<M> = (from: MsgpackReader, number: number, length: number) => M | undefined;
 
 /** A tagged union of messages. Each message starts with the number of its kind. */
 export class Messages<M extends Kinded> {
@@ -304,11 +304,11 @@ export class Messages<M extends Kinded> {
   readonly #what: string;
   readonly #byKind = new Map<unknown, { readonly number: number; readonly fields: FieldTable<M> }>();
   readonly #byNumber: (FieldTable<M> | undefined)[] = [];
-  readonly #readDirect: ReadDirect<M> | undefined;
+  readonly #readFastPath: FastPathReader<M> | undefined;
 
-  constructor(what: string, readDirect: ReadDirect<M> | undefined, table: MessageTable<M>) {
+  constructor(what: string, readFastPath: FastPathReader<M> | undefined, table: MessageTable<M>) {
     this.#what = what;
-    this.#readDirect = readDirect;
+    this.#readFastPath = readFastPath;
     this.table = table;
     const numbers: Record<string, number> = {};
     for (const [kind, [number, rows]] of Object.entries(table) as [string, readonly [number, FieldsOf<M>]][]) {
@@ -333,7 +333,7 @@ export class Messages<M extends Kinded> {
   read(from: MsgpackReader): M {
     const length = from.array();
     const number = length === 0 ? 0 : from.count();
-    const message = this.#readDirect?.(from, number, length - 1);
+    const message = this.#readFastPath?.(from, number, length - 1);
     if (message !== undefined) return message;
     const fields = this.#byNumber[number];
     if (fields === undefined) throw new UnknownError(`unknown ${this.#what}`);

@@ -7,10 +7,10 @@ import { following, prefixEnd, type Span, spanOf, TOP, ZERO } from "./range.ts";
 import type { ChildrenRequest } from "./requests.ts";
 
 /** The maximum number of folders and keys in one response. */
-export const LEVEL_ENTRIES_MAX = 1_000;
+export const CHILD_ENTRIES_MAX = 1_000;
 
 /** The keys that the request selects: those under the prefix, and after the caller's last entry. */
-export function levelSpan({ prefix, separator, startAfter: after }: ChildrenRequest): Span {
+export function childrenSpan({ prefix, separator, startAfter: after }: ChildrenRequest): Span {
   const all = spanOf(prefix, prefixEnd(prefix));
   if (after.length === 0) return all;
   const isBelow = equalBytes(after.subarray(0, prefix.length), prefix);

@@ -2,12 +2,12 @@
 import { StoreError } from "../base/errors.ts";
 
 /** An unauthenticated caller. */
-export const NOBODY = 0;
+export const ANONYMOUS = 0;
 /** The member itself, or the application that embeds it. It has all permissions. */
-export const THE_MEMBER = 1;
+export const SYSTEM_USER = 1;
 
 /**
- * `NOBODY`, `THE_MEMBER`, or the number of a user, starting at 2. A listener may instead have a token, or a name that
+ * `ANONYMOUS`, `SYSTEM_USER`, or the number of a user, starting at 2. A listener may instead have a token, or a name that
  * it has verified.
  */
 export type Identity = number | Bearer | { readonly name: string };
@@ -35,12 +35,12 @@ export interface Credentials {
 export type SecretSource = () => string | Promise<string>;
 
 /** etcd's error messages. A client that receives one of them reauthenticates. */
-export const NO_LOGIN = "etcdserver: user name is empty";
-export const TOKEN_OVER = "etcdserver: invalid auth token";
+export const USER_EMPTY = "etcdserver: user name is empty";
+export const INVALID_AUTH_TOKEN = "etcdserver: invalid auth token";
 
 /** Whether the client must reauthenticate. `text` is an error message, or the cancel reason of a watch. */
-export function isLoginOver(text: string): boolean {
-  return text.endsWith(NO_LOGIN) || text.endsWith(TOKEN_OVER);
+export function mustReauthenticate(text: string): boolean {
+  return text.endsWith(USER_EMPTY) || text.endsWith(INVALID_AUTH_TOKEN);
 }
 
 /**
@@ -52,5 +52,5 @@ export const UNAUTHENTICATED_REQUEST_BYTES = 8_192;
 /** The error for a caller without valid credentials. */
 export function unauthenticated(identity: Identity): StoreError {
   const hasToken = typeof identity === "object" && "token" in identity;
-  return new StoreError("UNAUTHENTICATED", { message: hasToken ? TOKEN_OVER : NO_LOGIN });
+  return new StoreError("UNAUTHENTICATED", { message: hasToken ? INVALID_AUTH_TOKEN : USER_EMPTY });
 }

@@ -75,14 +75,15 @@ export class MsgpackReader {
   }
 
   /** Each element takes at least a byte, so a short message cannot claim a long array. */
-  array(least: number = 0, most: number = Infinity): number {
+  array(minLength: number = 0, maxLength: number = Infinity): number {
     const token = this.#token();
     let length: number;
     if ((token & 0xf0) === TOKEN.array) length = token & 0x0f;
     else if (token === TOKEN.array16 || token === TOKEN.array32) length = this.#size(token - TOKEN.array16 + 1);
     else throw new RangeError("list expected");
     if (length > this.#source.length - this.#at) throw new RangeError("ends too early");
-    if (length < least || length > most) throw new RangeError(`a list has ${length} elements, not ${least} to ${most}`);
+    if (length < minLength || length > maxLength)
+      throw new RangeError(`a list has ${length} elements, not ${minLength} to ${maxLength}`);
     return length;
   }
 

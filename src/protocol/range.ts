@@ -5,7 +5,7 @@ import { fromByteString, toByteString } from "../base/bytes.ts";
 export const TOP = "\uffff";
 
 /** The count of a folder is exact up to this number. A count of 1,001 means "more than 1,000". */
-export const LEVEL_COUNT_MAX = 1_000;
+export const FOLDER_COUNT_MAX = 1_000;
 
 /** One zero byte. As a key, it is the lowest one. As a range end, it means "up to the last key". */
 export const ZERO: Uint8Array = Uint8Array.of(0);

@@ -51,7 +51,7 @@ import {
   url,
 } from "./fields.ts";
 import type { PutRequest, Request, RequestOp, TxnRequest, UserOptions } from "./requests.ts";
-import { mayDelete, mayPut, mayRead, mayRunTxn, type Rights } from "./required-permissions.ts";
+import { mayDelete, mayPut, mayRead, mayRunTxn, type Permissions } from "./required-permissions.ts";
 import type { OpResult, Result } from "./responses.ts";
 
 /**
@@ -78,52 +78,58 @@ export interface RequestKind<Q extends Request> {
    */
   readonly adds: Rule<Q, number>;
   /** Whether any other member would have to contact the leader. If so, the client connects to the leader. */
-  readonly asksLeader: Rule<Q, boolean>;
+  readonly needsLeader: Rule<Q, boolean>;
   /** Whether a learner may serve the request. */
-  readonly byLearner: Rule<Q, boolean>;
+  readonly allowedOnLearner: Rule<Q, boolean>;
   /**
    * Whether the request may block on other clients for a long time. The member cancels it when its caller gives up or
    * disconnects.
    */
   readonly waits: boolean;
   /** The permissions that the caller needs while authentication is enabled. The role `root` has all permissions. */
-  readonly needs: Needs<Q>;
+  readonly requires: Requirement<Q>;
   /** The lowest mode in which the member's web UI may send the request. */
-  readonly page: Rule<Q, UiMode | "never">;
+  readonly ui: Rule<Q, UiMode | "never">;
 }
 
 /** What the member's web UI may do. Each mode includes those before it. */
-export const PAGE_MODES = ["off", "status", "read", "edit"] as const;
-export type UiMode = (typeof PAGE_MODES)[number];
+export const UI_MODES = ["off", "status", "read", "edit"] as const;
+export type UiMode = (typeof UI_MODES)[number];
 
 /**
  * `nothing`: no authentication. `login`: any authenticated user. `root`: the role `root`. A function decides for each
  * request.
  */
-export type Needs<Q> = "nothing" | "login" | "root" | { of(request: Q, rights: Rights): boolean };
+export type Requirement<Q> = "nothing" | "login" | "root" | { of(request: Q, permissions: Permissions): boolean };
 
 type Kinds = { readonly [K in Request["kind"]]: RequestKind<Extract<Request, { readonly kind: K }>> };
 
-const question = {
+const readOnly = {
   changes: "nothing",
   adds: 0,
-  asksLeader: true,
-  byLearner: false,
+  needsLeader: true,
+  allowedOnLearner: false,
   waits: false,
-  page: "read",
+  ui: "read",
 } as const;
-const write = { changes: "store", asksLeader: true, byLearner: false, waits: false, page: "edit" } as const;
+const write = { changes: "store", needsLeader: true, allowedOnLearner: false, waits: false, ui: "edit" } as const;
 const administration = {
   changes: "cluster",
   adds: 0,
-  asksLeader: true,
-  byLearner: false,
+  needsLeader: true,
+  allowedOnLearner: false,
   waits: false,
-  needs: "root",
-  page: "never",
+  requires: "root",
+  ui: "never",
 } as const;
 /** A read-only request about the responding member itself. */
-const ownQuestion = { changes: "nothing", adds: 0, asksLeader: false, byLearner: true, waits: false } as const;
+const localReadOnly = {
+  changes: "nothing",
+  adds: 0,
+  needsLeader: false,
+  allowedOnLearner: true,
+  waits: false,
+} as const;
 /**
  * Requests for locks and elections. The member executes them as requests for keys and leases. It checks the caller's
  * permissions for those, except when it cleans up after a call.
@@ -131,11 +137,11 @@ const ownQuestion = { changes: "nothing", adds: 0, asksLeader: false, byLearner:
 const queue = {
   changes: "cluster",
   adds: 0,
-  asksLeader: false,
-  byLearner: false,
+  needsLeader: false,
+  allowedOnLearner: false,
   waits: false,
-  needs: "login",
-  page: "edit",
+  requires: "login",
+  ui: "edit",
 } as const;
 
 /** An operation within a transaction. */
@@ -145,7 +151,9 @@ const memberIdRow = { id: [1, member, "ID"] } as const;
 const peerUrls = listOf(url);
 const name = { name: [1, text] } as const;
 const role = { name: [1, text, "role"] } as const;
-const usesLease = { of: ({ id }: { readonly id: LeaseId }, rights: Rights): boolean => rights.useLease(id) };
+const usesLease = {
+  of: ({ id }: { readonly id: LeaseId }, permissions: Permissions): boolean => permissions.useLease(id),
+};
 
 const KINDS: Kinds = {
   range: {
@@ -168,10 +176,10 @@ const KINDS: Kinds = {
         pageBytes: optional(count),
       },
     ],
-    ...question,
-    asksLeader: { of: ({ serializable }) => serializable !== true },
-    byLearner: { of: ({ serializable }) => serializable === true },
-    needs: { of: mayRead },
+    ...readOnly,
+    needsLeader: { of: ({ serializable }) => serializable !== true },
+    allowedOnLearner: { of: ({ serializable }) => serializable === true },
+    requires: { of: mayRead },
   },
   children: {
     wire: [
@@ -181,11 +189,11 @@ const KINDS: Kinds = {
         serializable: flag,
       },
     ],
-    ...question,
-    asksLeader: { of: ({ serializable }) => serializable !== true },
-    byLearner: { of: ({ serializable }) => serializable === true },
+    ...readOnly,
+    needsLeader: { of: ({ serializable }) => serializable !== true },
+    allowedOnLearner: { of: ({ serializable }) => serializable === true },
     // The response omits what the user has no permission to read.
-    needs: "login",
+    requires: "login",
   },
   put: {
     wire: [
@@ -201,13 +209,13 @@ const KINDS: Kinds = {
     ],
     ...write,
     adds: { of: addedByPut },
-    needs: { of: mayPut },
+    requires: { of: mayPut },
   },
   deleteRange: {
     wire: [3, { key: [1, key], rangeEnd: [2, optional(rangeEnd)], prevKv: [3, flag] }],
     ...write,
     adds: 0,
-    needs: { of: mayDelete },
+    requires: { of: mayDelete },
   },
   txn: {
     wire: [4, { compare: [1, listOf(compare)], success: [2, listOf(op)], failure: [3, listOf(op)] }],
@@ -216,23 +224,23 @@ const KINDS: Kinds = {
     // write in the next, which fails if the read was stale.
     changes: { of: (txn) => (isReadOnlyTxn(txn) ? "nothing" : "store") },
     adds: { of: addedByTxn },
-    page: { of: (txn) => (isReadOnlyTxn(txn) ? "read" : "edit") },
-    needs: { of: mayRunTxn },
+    ui: { of: (txn) => (isReadOnlyTxn(txn) ? "read" : "edit") },
+    requires: { of: mayRunTxn },
   },
   compact: {
     wire: [5, { revision: [1, integer], physical: [2, flag] }],
     ...write,
     adds: 0,
-    needs: "root",
-    page: "never",
+    requires: "root",
+    ui: "never",
   },
 
   memberList: {
     wire: [6, { linearizable: [1, flag] }],
-    ...question,
-    asksLeader: { of: ({ linearizable }) => linearizable === true },
-    needs: "login",
-    page: "status",
+    ...readOnly,
+    needsLeader: { of: ({ linearizable }) => linearizable === true },
+    requires: "login",
+    ui: "status",
   },
   memberAdd: {
     wire: [7, { peerUrls: [1, peerUrls, "peerURLs"], isLearner: [2, flag, "isLearner"] }],
@@ -243,44 +251,44 @@ const KINDS: Kinds = {
   memberPromote: { wire: [10, memberIdRow], ...administration },
   moveLeader: { wire: [11, { target: [1, member, "targetID"] }], ...administration },
 
-  status: { wire: [12, {}], ...ownQuestion, needs: "login", page: "status" },
-  stats: { wire: [32, { pastMs: optional(count), own: flag }], ...ownQuestion, needs: "login", page: "status" },
-  hashKv: { wire: [13, { revision: [1, optional(integer)] }], ...ownQuestion, needs: "root", page: "never" },
+  status: { wire: [12, {}], ...localReadOnly, requires: "login", ui: "status" },
+  stats: { wire: [32, { pastMs: optional(count), own: flag }], ...localReadOnly, requires: "login", ui: "status" },
+  hashKv: { wire: [13, { revision: [1, optional(integer)] }], ...localReadOnly, requires: "root", ui: "never" },
 
   leaseGrant: {
     wire: [14, { ttl: [1, integer, "TTL"], id: [2, optional(lease), "ID"] }],
     ...write,
     adds: 64,
-    needs: "login",
+    requires: "login",
   },
-  leaseRevoke: { wire: [15, { ...id, ifEmpty: flag }], ...write, adds: 0, needs: usesLease },
-  leaseKeepAlive: { wire: [16, id], ...question, needs: usesLease, page: "edit" },
+  leaseRevoke: { wire: [15, { ...id, ifEmpty: flag }], ...write, adds: 0, requires: usesLease },
+  leaseKeepAlive: { wire: [16, id], ...readOnly, requires: usesLease, ui: "edit" },
   leaseTimeToLive: {
     wire: [17, { ...id, keys: [2, flag] }],
-    ...question,
-    needs: { of: ({ id, keys }, rights) => keys !== true || rights.readLease(id) },
+    ...readOnly,
+    requires: { of: ({ id, keys }, permissions) => keys !== true || permissions.readLease(id) },
   },
   leaseList: {
     wire: [18, { onlyReadable: flag }],
-    ...question,
-    asksLeader: false,
-    needs: { of: ({ onlyReadable }, rights) => onlyReadable === true || rights.readLease() },
+    ...readOnly,
+    needsLeader: false,
+    requires: { of: ({ onlyReadable }, permissions) => onlyReadable === true || permissions.readLease() },
   },
   leases: {
     wire: [
       33,
       { by: optional(leaseOrder), startAfter: optional(lease), limit: optional(integer), user: optional(count) },
     ],
-    ...question,
+    ...readOnly,
     // The response omits what the user has no permission to see.
-    needs: "login",
+    requires: "login",
   },
 
   snapshot: {
     wire: [30, { session: optional(count), part: optional(count), close: flag }],
-    ...ownQuestion,
-    needs: "root",
-    page: "never",
+    ...localReadOnly,
+    requires: "root",
+    ui: "never",
   },
   alarm: {
     wire: [
@@ -289,10 +297,10 @@ const KINDS: Kinds = {
     ],
     ...administration,
     changes: { of: ({ action }) => (action === "get" ? "nothing" : "cluster") },
-    needs: { of: ({ action }, rights) => action === "get" || rights.isRoot },
-    page: { of: ({ action }) => (action === "get" ? "status" : "never") },
+    requires: { of: ({ action }, permissions) => action === "get" || permissions.isRoot },
+    ui: { of: ({ action }) => (action === "get" ? "status" : "never") },
   },
-  register: { wire: [19, {}], ...question, needs: "login", page: "edit" },
+  register: { wire: [19, {}], ...readOnly, requires: "login", ui: "edit" },
 
   lock: { wire: [40, { name: [1, key], lease: [2, optional(lease)] }], ...queue, waits: true },
   unlock: { wire: [41, { key: [1, key] }], ...queue },
@@ -303,26 +311,26 @@ const KINDS: Kinds = {
   },
   proclaim: { wire: [43, { value: [2, bytes], leader: [1, optional(leaderKey)] }], ...queue },
   resign: { wire: [44, { leader: [1, optional(leaderKey)] }], ...queue },
-  leader: { wire: [45, { name: [1, key] }], ...queue, changes: "nothing", page: "read" },
+  leader: { wire: [45, { name: [1, key] }], ...queue, changes: "nothing", ui: "read" },
 
   authenticate: {
     wire: [60, { name: [1, text], password: [2, text] }],
-    ...question,
-    asksLeader: false,
+    ...readOnly,
+    needsLeader: false,
     // Otherwise no client could authenticate to request a learner's status.
-    byLearner: true,
-    needs: "nothing",
-    page: "status",
+    allowedOnLearner: true,
+    requires: "nothing",
+    ui: "status",
   },
-  authStatus: { wire: [61, {}], ...question, needs: "nothing", page: "status" },
+  authStatus: { wire: [61, {}], ...readOnly, requires: "nothing", ui: "status" },
   authEnable: { wire: [62, {}], ...administration },
   authDisable: { wire: [63, {}], ...administration },
   userAdd: {
     wire: [64, { ...name, password: [2, text], options: [3, optional(tuple<UserOptions>({ noPassword: [1, flag] }))] }],
     ...administration,
   },
-  userGet: { wire: [65, name], ...question, needs: { of: ({ name }, rights) => rights.isUser(name) } },
-  userList: { wire: [66, {}], ...question, needs: "root" },
+  userGet: { wire: [65, name], ...readOnly, requires: { of: ({ name }, permissions) => permissions.isUser(name) } },
+  userList: { wire: [66, {}], ...readOnly, requires: "root" },
   userDelete: { wire: [67, name], ...administration },
   userChangePassword: {
     wire: [68, { ...name, password: [2, text], hashedPassword: [3, optional(text), "hashedPassword"] }],
@@ -331,8 +339,8 @@ const KINDS: Kinds = {
   userGrantRole: { wire: [69, { name: [1, text, "user"], role: [2, text] }], ...administration },
   userRevokeRole: { wire: [70, { ...name, role: [2, text] }], ...administration },
   roleAdd: { wire: [71, name], ...administration },
-  roleGet: { wire: [72, role], ...question, needs: { of: ({ name }, rights) => rights.hasRole(name) } },
-  roleList: { wire: [73, {}], ...question, needs: "root" },
+  roleGet: { wire: [72, role], ...readOnly, requires: { of: ({ name }, permissions) => permissions.hasRole(name) } },
+  roleList: { wire: [73, {}], ...readOnly, requires: "root" },
   roleDelete: { wire: [74, role], ...administration },
   roleGrantPermission: { wire: [75, { ...name, permission: [2, optional(permission), "perm"] }], ...administration },
   roleRevokePermission: {
@@ -369,10 +377,10 @@ const kinds: ReadonlyMap<string, RequestKind<Request>> = new Map(Object.entries(
 interface Rules {
   readonly changes: ChangedData;
   readonly adds: number;
-  readonly asksLeader: boolean;
-  readonly byLearner: boolean;
+  readonly needsLeader: boolean;
+  readonly allowedOnLearner: boolean;
   readonly waits: boolean;
-  readonly page: UiMode | "never";
+  readonly ui: UiMode | "never";
 }
 
 /** Throws `INVALID_REQUEST` for an unknown kind, which untyped callers may pass. */
@@ -392,8 +400,8 @@ export function addedBy(request: { readonly kind: string }): number {
 }
 
 /** Undefined if there is no request of this kind. */
-export function needsOf(kind: string): Needs<Request> | undefined {
-  return kinds.get(kind)?.needs;
+export function requirementOf(kind: string): Requirement<Request> | undefined {
+  return kinds.get(kind)?.requires;
 }
 
 const wires = Object.fromEntries(Object.entries(KINDS).map(([kind, { wire }]) => [kind, wire]));

@@ -8,7 +8,7 @@ import { isOneKey, prefixEnd, type Span, ZERO } from "./range.ts";
 import type { Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest } from "./requests.ts";
 
 /** The permissions of a caller. */
-export interface Rights {
+export interface Permissions {
   read(key: Uint8Array, rangeEnd?: Uint8Array): boolean;
   /** The parts of a span that the caller may read, in ascending order. */
   readable(span: Span): readonly Span[];
@@ -30,16 +30,17 @@ interface KeyRange {
   readonly rangeEnd?: Uint8Array | undefined;
 }
 
-export const mayRead = ({ key, rangeEnd }: KeyRange, rights: Rights): boolean => rights.read(key, rangeEnd);
+export const mayRead = ({ key, rangeEnd }: KeyRange, permissions: Permissions): boolean =>
+  permissions.read(key, rangeEnd);
 
-export function mayPut({ key, prevKv, lease = NO_LEASE }: PutRequest, rights: Rights): boolean {
-  if (!rights.write(key)) return false;
-  if (prevKv === true && !rights.read(key)) return false;
-  return lease === NO_LEASE || rights.useLease(lease);
+export function mayPut({ key, prevKv, lease = NO_LEASE }: PutRequest, permissions: Permissions): boolean {
+  if (!permissions.write(key)) return false;
+  if (prevKv === true && !permissions.read(key)) return false;
+  return lease === NO_LEASE || permissions.useLease(lease);
 }
 
-export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, rights: Rights): boolean {
-  return rights.write(key, rangeEnd) && (prevKv !== true || rights.read(key, rangeEnd));
+export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, permissions: Permissions): boolean {
+  return permissions.write(key, rangeEnd) && (prevKv !== true || permissions.read(key, rangeEnd));
 }
 
 /**
@@ -47,54 +48,55 @@ export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, rights:
  */
 export function mayRunTxn(
   { compare, success, failure }: TxnRequest,
-  rights: Rights,
+  permissions: Permissions,
   leases: Set<LeaseId> = new Set(),
 ): boolean {
-  const mayCompare = (one: Compare): boolean => mayRead(one, rights);
-  const mayRun = (op: RequestOp): boolean => mayRunOp(op, rights, leases);
+  const mayCompare = (one: Compare): boolean => mayRead(one, permissions);
+  const mayRun = (op: RequestOp): boolean => mayRunOp(op, permissions, leases);
   return compare.every(mayCompare) && success.every(mayRun) && failure.every(mayRun);
 }
 
-function mayRunOp(op: RequestOp, rights: Rights, leases: Set<LeaseId>): boolean {
+function mayRunOp(op: RequestOp, permissions: Permissions, leases: Set<LeaseId>): boolean {
   switch (op.kind) {
     case "range":
-      return mayRead(op, rights);
+      return mayRead(op, permissions);
     case "put": {
       const { lease = NO_LEASE } = op;
-      if (lease !== NO_LEASE && leases.has(lease)) return mayPut({ ...op, lease: NO_LEASE }, rights);
+      if (lease !== NO_LEASE && leases.has(lease)) return mayPut({ ...op, lease: NO_LEASE }, permissions);
       leases.add(lease);
-      return mayPut(op, rights);
+      return mayPut(op, permissions);
     }
     case "deleteRange":
-      return mayDelete(op, rights);
+      return mayDelete(op, permissions);
     case "txn":
-      return mayRunTxn(op, rights, leases);
+      return mayRunTxn(op, permissions, leases);
   }
 }
 
 /** Describes the first permission that a denied request lacks. `isAllowed` is the request's rule. */
-export function lackOf(isAllowed: (rights: Rights) => boolean, rights: Rights): string {
-  let lack: string | undefined;
+export function missingPermission(isAllowed: (permissions: Permissions) => boolean, permissions: Permissions): string {
+  let missing: string | undefined;
   const noted = (is: boolean, what: string): boolean => {
-    if (!is) lack ??= `the right to ${what}`;
+    if (!is) missing ??= `the right to ${what}`;
     return is;
   };
   isAllowed({
-    read: (key, rangeEnd) => noted(rights.read(key, rangeEnd), `read ${selected(key, rangeEnd)}`),
-    write: (key, rangeEnd) => noted(rights.write(key, rangeEnd), `write ${selected(key, rangeEnd)}`),
-    useLease: (id) => noted(rights.useLease(id), "write all keys on the lease"),
-    readLease: (id) => noted(rights.readLease(id), `read all keys on ${id === undefined ? "all leases" : "the lease"}`),
-    readable: (span) => rights.readable(span),
-    isUser: (name) => rights.isUser(name),
-    hasRole: (name) => rights.hasRole(name),
-    isRoot: rights.isRoot,
+    read: (key, rangeEnd) => noted(permissions.read(key, rangeEnd), `read ${describeRange(key, rangeEnd)}`),
+    write: (key, rangeEnd) => noted(permissions.write(key, rangeEnd), `write ${describeRange(key, rangeEnd)}`),
+    useLease: (id) => noted(permissions.useLease(id), "write all keys on the lease"),
+    readLease: (id) =>
+      noted(permissions.readLease(id), `read all keys on ${id === undefined ? "all leases" : "the lease"}`),
+    readable: (span) => permissions.readable(span),
+    isUser: (name) => permissions.isUser(name),
+    hasRole: (name) => permissions.hasRole(name),
+    isRoot: permissions.isRoot,
   });
-  return lack ?? "the role root";
+  return missing ?? "the role root";
 }
 
 const TEXT_MAX = 100;
 
-function selected(key: Uint8Array, rangeEnd: Uint8Array | undefined): string {
+function describeRange(key: Uint8Array, rangeEnd: Uint8Array | undefined): string {
   const text = (bytes: Uint8Array): string => JSON.stringify(decodeUtf8(bytes.subarray(0, TEXT_MAX)));
   if (isOneKey({ rangeEnd })) return `the key ${text(key)}`;
   if (!equalBytes(rangeEnd!, ZERO)) {

@@ -8,7 +8,7 @@ import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 import type { Entry, EntryKind } from "./entry.ts";
 import { ENTRY_OVERHEAD } from "./log.ts";
-import { confFault } from "./membership.ts";
+import { validateConf } from "./membership.ts";
 import type { ConfChange, ConfChangeStep, ConfState } from "./membership-types.ts";
 import type { DropReason, Message } from "./message.ts";
 
@@ -101,8 +101,8 @@ function readConfState(r: ByteReader): ConfState {
     learnersNext: readIds(r),
     autoLeave: r.flag(),
   };
-  const fault = confFault(conf);
-  if (fault !== undefined) throw new RangeError(`configuration: ${fault}`);
+  const issue = validateConf(conf);
+  if (issue !== undefined) throw new RangeError(`configuration: ${issue}`);
   return conf;
 }
 
@@ -212,8 +212,8 @@ export function decodeMessage(bytes: Uint8Array): Message {
   readVersion(r);
   const message = readMessage(r, r.choice(KINDS, "message kind"));
   r.end();
-  const fault = messageFault(message);
-  if (fault !== undefined) throw new RangeError(`${message.kind}: ${fault}`);
+  const issue = validateMessage(message);
+  if (issue !== undefined) throw new RangeError(`${message.kind}: ${issue}`);
   return message;
 }
 
@@ -302,7 +302,7 @@ function readMessage(r: ByteReader, kind: Message["kind"]): Message {
 }
 
 /** Returns why a message is invalid, if it is. No correct member sends an invalid message (J7). */
-export function messageFault(message: Message): string | undefined {
+export function validateMessage(message: Message): string | undefined {
   switch (message.kind) {
     case "append": {
       const { term, prevIndex, prevTerm, entries } = message;
@@ -330,7 +330,7 @@ export function messageFault(message: Message): string | undefined {
     case "installSnapshot":
       if (message.index === 0 || message.snapshotTerm === 0) return "an empty snapshot";
       if (message.snapshotTerm > message.term) return "the snapshot is of a later term";
-      return confFault(message.conf);
+      return validateConf(message.conf);
     default:
       return undefined;
   }

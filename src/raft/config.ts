@@ -26,14 +26,14 @@ export interface RaftConfig {
    * Returns the data of the entry that this member appends when it becomes the leader. Default: empty, a no-op entry,
    * because the entry only has to exist.
    */
-  readonly openingData?: (() => Uint8Array) | undefined;
+  readonly firstEntryData?: (() => Uint8Array) | undefined;
 }
 
 /**
  * The persisted state at the member's start (thesis 3.8; G1). The host, which is the code around the Raft core, has
  * read it.
  */
-export interface Restored {
+export interface RestoredState {
   readonly hardState: HardState;
   /** The entry before `entries`. Index 0 and term 0 for a new member that joins a cluster. */
   readonly base: { readonly index: LogIndex; readonly term: Term };

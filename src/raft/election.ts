@@ -55,7 +55,7 @@ function tickLeader(core: CoreState): void {
   }
   core.heartbeatElapsed += 1;
   // A read round first goes to only some members. One of them may be down, so broadcast at the next tick.
-  const overdue = core.reads.round.length > 0 && core.askedAll < core.reads.newest && core.removedAt === 0;
+  const overdue = core.reads.round.length > 0 && core.broadcastRound < core.reads.newest && core.removedAt === 0;
   if (core.heartbeatElapsed >= heartbeatTicks || overdue) broadcastHeartbeat(core);
 }
 
@@ -66,10 +66,10 @@ function tickLeader(core: CoreState): void {
 function checkQuorum(core: CoreState): boolean {
   const self = core.peer(core.id);
   if (self !== undefined) self.recentActive = true;
-  const held = quorumReached(core.peers, (peer) => Number(peer.recentActive)) >= 1;
+  const hasQuorum = quorumReached(core.peers, (peer) => Number(peer.recentActive)) >= 1;
   for (const peer of core.peers) peer.recentActive = peer.id === core.id;
-  if (!held) becomeFollower(core, core.term, undefined);
-  return held;
+  if (!hasQuorum) becomeFollower(core, core.term, undefined);
+  return hasQuorum;
 }
 
 /** The target of a leadership transfer skips the pre-vote (P4, X6). */
@@ -125,7 +125,7 @@ function requestVotes(core: CoreState, kind: RequestVote["kind"], at: number, tr
   };
   for (const id of new Set([...conf.voters, ...conf.votersOutgoing])) {
     if (id === core.id) continue;
-    if (kind === "requestVote") core.sendAfter(id, message);
+    if (kind === "requestVote") core.sendAfterPersist(id, message);
     else core.send(id, message);
   }
 }
@@ -152,7 +152,7 @@ function becomeLeader(core: CoreState): void {
   core.pendingConfIndex = core.log.lastIndex;
   core.peers = [];
   rebuildPeers(core);
-  core.appendOwn("normal", core.config.openingData?.() ?? EMPTY);
+  core.appendOwn("normal", core.config.firstEntryData?.() ?? EMPTY);
   maybeCommit(core);
 }
 
@@ -168,7 +168,7 @@ export function handleVoteRequest(core: CoreState, from: MemberId, message: Requ
   if (preVote) {
     const at = granted ? message.term : core.term;
     core.send(from, { kind: "preVoteResponse", term: at, granted, commit, commitTerm });
-    if (granted && core.role === "preCandidate") maybeGiveWay(core, from, last);
+    if (granted && core.role === "preCandidate") maybeWithdraw(core, from, last);
     return;
   }
   if (granted) {
@@ -176,7 +176,7 @@ export function handleVoteRequest(core: CoreState, from: MemberId, message: Requ
     core.votedFor = from;
     core.resetElectionTimer();
   }
-  core.sendAfter(from, { kind: "voteResponse", term: core.term, granted, commit, commitTerm });
+  core.sendAfterPersist(from, { kind: "voteResponse", term: core.term, granted, commit, commitTerm });
 }
 
 /**
@@ -184,7 +184,7 @@ export function handleVoteRequest(core: CoreState, from: MemberId, message: Requ
  * itself, and neither would win. So the member with the less up-to-date log withdraws. If the logs are equal, the
  * member with the higher id withdraws (docs/internals/decisions/0012).
  */
-function maybeGiveWay(core: CoreState, rival: MemberId, last: EntryId): void {
+function maybeWithdraw(core: CoreState, rival: MemberId, last: EntryId): void {
   if (rival > core.id && compareEntryIds(last, core.lastId) === 0) return;
   core.role = "follower";
   core.tally.clear();
@@ -210,7 +210,7 @@ export function handleVoteResponse(core: CoreState, from: MemberId, message: Vot
  * Vote requests and responses carry their sender's commit index. If this log holds the same entry, the entry is
  * committed here too (M13).
  */
-export function takeCommitHint(core: CoreState, message: RequestVote | VoteResponse): void {
+export function applyCommitHint(core: CoreState, message: RequestVote | VoteResponse): void {
   if (core.role === "leader" || core.log.termAt(message.commit) !== message.commitTerm) return;
   if (!core.commitTo(message.commit, "M13")) return;
   if (core.role !== "follower" && confChangePending(core)) becomeFollower(core, core.term, undefined);

@@ -1,5 +1,5 @@
 /**
- * The disk writes in flight, in order. When the log is truncated, `clip` lowers `last` in each write, so that the
+ * The disk writes in flight, in order. When the log is truncated, `truncateAfter` lowers `last` in each write, so that the
  * truncated entries do not count as durable when the write completes (W5, B17). An example:
  *
  *                                                              last of write 1   of write 2   durable
@@ -24,8 +24,8 @@ interface Write {
 }
 
 export class Writes {
-  #outstanding: Write[] = [];
-  #handedSeq = 0;
+  #inFlight: Write[] = [];
+  #lastSeq = 0;
   /** The term in the newest write, which may be in flight. */
   term: Term;
   votedFor: MemberId | undefined;
@@ -43,7 +43,7 @@ export class Writes {
   }
 
   get idle(): boolean {
-    return this.#outstanding.length === 0;
+    return this.#inFlight.length === 0;
   }
 
   voteDurable(term: Term, id: MemberId): boolean {
@@ -51,25 +51,25 @@ export class Writes {
   }
 
   /** The log was truncated after `last`: later entries on disk no longer belong to it. */
-  clip(last: number): void {
+  truncateAfter(last: number): void {
     if (this.durableIndex > last) this.durableIndex = last;
-    for (const write of this.#outstanding) if (write.last > last) write.last = last;
+    for (const write of this.#inFlight) if (write.last > last) write.last = last;
   }
 
   add(term: Term, votedFor: MemberId | undefined, install: SnapshotMeta | undefined, last: number): number {
-    this.#handedSeq += 1;
+    this.#lastSeq += 1;
     this.term = term;
     this.votedFor = votedFor;
-    this.#outstanding.push({ seq: this.#handedSeq, term, votedFor, install, last });
-    return this.#handedSeq;
+    this.#inFlight.push({ seq: this.#lastSeq, term, votedFor, install, last });
+    return this.#lastSeq;
   }
 
   /** The writes up to `seq` are durable (W4). Returns the newest snapshot that they installed, if any. */
   persisted(seq: number): SnapshotMeta | undefined {
-    if (seq > this.#handedSeq) fail("V13", `batch ${seq} was never handed out, the last is ${this.#handedSeq}`);
+    if (seq > this.#lastSeq) fail("V13", `batch ${seq} was never handed out, the last is ${this.#lastSeq}`);
     let done = 0;
     let install: SnapshotMeta | undefined;
-    for (const write of this.#outstanding) {
+    for (const write of this.#inFlight) {
       if (write.seq > seq) break;
       done += 1;
       if (write.last > this.durableIndex) this.durableIndex = write.last;
@@ -77,7 +77,7 @@ export class Writes {
       this.#durableVote = write.votedFor;
       if (write.install !== undefined) install = write.install;
     }
-    if (done > 0) this.#outstanding.splice(0, done);
+    if (done > 0) this.#inFlight.splice(0, done);
     return install;
   }
 }

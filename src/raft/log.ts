@@ -11,9 +11,9 @@ export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD;
 }
 
-/** The next disk write truncates the log from `cutFrom` on, then appends `entries`. */
+/** The next disk write truncates the log from `truncateFrom` on, then appends `entries`. */
 export interface Unwritten {
-  readonly cutFrom: LogIndex | undefined;
+  readonly truncateFrom: LogIndex | undefined;
   readonly entries: readonly Entry[];
 }
 
@@ -42,7 +42,7 @@ export class RaftLog {
   /** The first entry that `takeUnwritten` has not returned yet. */
   #unwrittenFrom: number;
   /** Entries from this index on were truncated in memory, but are still on disk. */
-  #cutFrom: number | undefined;
+  #truncatedFrom: number | undefined;
 
   constructor(base: EntryId, entries: readonly Entry[]) {
     this.base = { term: base.term, index: base.index };
@@ -63,7 +63,7 @@ export class RaftLog {
   }
 
   get hasUnwritten(): boolean {
-    return this.#cutFrom !== undefined || this.#unwrittenFrom <= this.lastIndex;
+    return this.#truncatedFrom !== undefined || this.#unwrittenFrom <= this.lastIndex;
   }
 
   /** Undefined if the log does not hold the entry. */
@@ -103,7 +103,7 @@ export class RaftLog {
     }
     if (index >= this.#unwrittenFrom) return;
     this.#unwrittenFrom = index;
-    if (this.#cutFrom === undefined || index < this.#cutFrom) this.#cutFrom = index;
+    if (this.#truncatedFrom === undefined || index < this.#truncatedFrom) this.#truncatedFrom = index;
   }
 
   /** A snapshot replaces the whole log (N9). */
@@ -114,11 +114,11 @@ export class RaftLog {
     this.#terms = [base.term];
     this.#confIndexes = [];
     this.#unwrittenFrom = base.index + 1;
-    this.#cutFrom = undefined;
+    this.#truncatedFrom = undefined;
   }
 
   /** Log compaction: discards the entries up to `index`. The term of the last one stays known (thesis 5.1; K2). */
-  release(index: LogIndex): void {
+  compact(index: LogIndex): void {
     const term = this.termAt(index);
     if (term === undefined || index > this.lastIndex) fail("K1", `release of unknown entry ${index}`);
     this.#entries = this.#entries.slice(index - this.base.index);
@@ -157,7 +157,7 @@ export class RaftLog {
    * All of the leader's entries after entry 3 have a term above 3, so next it sends entries 4 to 8, and the follower
    * accepts.
    */
-  floor(index: number, term: number): number {
+  findConflictByTerm(index: number, term: number): number {
     let limit = Math.min(index, this.lastIndex);
     for (let run = this.#termFirst.length - 1; run >= 0; run--) {
       const first = this.#termFirst[run]!;
@@ -169,7 +169,7 @@ export class RaftLog {
   }
 
   /** Returns how many entries at the beginning of `entries` the log already has (A3). */
-  matching(entries: readonly Entry[]): number {
+  countMatching(entries: readonly Entry[]): number {
     let i = 0;
     while (i < entries.length && this.termAt(entries[i]!.index) === entries[i]!.term) i += 1;
     return i;
@@ -184,7 +184,7 @@ export class RaftLog {
   }
 
   /** At most `maxBytes`, but at least one entry (F5). */
-  from(first: number, maxBytes: number): readonly Entry[] {
+  entriesFrom(first: number, maxBytes: number): readonly Entry[] {
     const start = first - this.base.index - 1;
     if (start < 0) fail("F6", `read of released entry ${first}`);
     if (start >= this.#entries.length) return NONE;
@@ -202,9 +202,9 @@ export class RaftLog {
   takeUnwritten(): Unwritten {
     const start = this.#unwrittenFrom - this.base.index - 1;
     const entries = start < this.#entries.length ? this.#entries.slice(start) : NONE;
-    const cutFrom = this.#cutFrom === undefined ? undefined : logIndex(this.#cutFrom);
-    this.#cutFrom = undefined;
+    const truncateFrom = this.#truncatedFrom === undefined ? undefined : logIndex(this.#truncatedFrom);
+    this.#truncatedFrom = undefined;
     this.#unwrittenFrom = this.lastIndex + 1;
-    return { cutFrom, entries };
+    return { truncateFrom, entries };
   }
 }

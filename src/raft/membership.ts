@@ -38,7 +38,7 @@ function sorted(ids: Iterable<MemberId>): MemberId[] {
 }
 
 /** Leaves a joint configuration. The voters in `learnersNext` become learners. */
-function leave(conf: ConfState): ConfResult {
+function leaveJoint(conf: ConfState): ConfResult {
   if (!isJoint(conf)) return { ok: false, problem: "notJoint" };
   return {
     ok: true,
@@ -84,7 +84,7 @@ function votersChanged(before: ConfState, after: ConfState): number {
 }
 
 export function changeConf(conf: ConfState, change: ConfChange): ConfResult {
-  if (change.steps.length === 0) return leave(conf);
+  if (change.steps.length === 0) return leaveJoint(conf);
   if (isJoint(conf)) return { ok: false, problem: "joint" };
   const simple = withSteps(conf, change, []);
   if (simple.voters.length === 0) return { ok: false, problem: "noVoters" };
@@ -94,7 +94,7 @@ export function changeConf(conf: ConfState, change: ConfChange): ConfResult {
 }
 
 /** Returns why a configuration is invalid, if it is (V9). */
-export function confFault(conf: ConfState): string | undefined {
+export function validateConf(conf: ConfState): string | undefined {
   for (const ids of [conf.voters, conf.votersOutgoing, conf.learners, conf.learnersNext]) {
     for (let i = 1; i < ids.length; i++) if (ids[i - 1]! >= ids[i]!) return "ids are not strictly ascending";
   }

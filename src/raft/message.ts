@@ -76,7 +76,7 @@ export interface ForwardPropose {
   readonly proposals: readonly { readonly ref: number; readonly kind: EntryKind; readonly data: Uint8Array }[];
 }
 /** These proposals were rejected: they are in no log and will never be applied. */
-export interface ProposeRefused {
+export interface ProposeRejected {
   readonly kind: "proposeRefused";
   readonly refs: readonly number[];
   readonly reason: DropReason;
@@ -102,7 +102,7 @@ export type Message =
   | InstallSnapshot
   | TimeoutNow
   | ForwardPropose
-  | ProposeRefused
+  | ProposeRejected
   | ForwardRead
   | ReadResponse;
 

@@ -49,7 +49,7 @@ export class Progress {
    * The sequence number of the member's last response to a read round. The lower it is, the sooner the member
    * responded.
    */
-  answerOrder: number = 0;
+  responseOrder: number = 0;
   /** The heartbeat round that notified this member that the leader is removed; 0 before that (M8). */
   removalRound: number = 0;
   /** The snapshot stream to this member; 0 if there is none. */

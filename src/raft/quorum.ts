@@ -22,14 +22,14 @@ export function majority(count: number): number {
 function half(ids: readonly MemberId[], tally: ReadonlyMap<MemberId, boolean>): VoteResult {
   if (ids.length === 0) return "won";
   let granted = 0;
-  let refused = 0;
+  let rejected = 0;
   for (const id of ids) {
-    const answer = tally.get(id);
-    if (answer === true) granted += 1;
-    else if (answer === false) refused += 1;
+    const vote = tally.get(id);
+    if (vote === true) granted += 1;
+    else if (vote === false) rejected += 1;
   }
   if (granted >= majority(ids.length)) return "won";
-  return ids.length - refused < majority(ids.length) ? "lost" : "pending";
+  return ids.length - rejected < majority(ids.length) ? "lost" : "pending";
 }
 
 /** A joint configuration needs a majority in both halves (M3). */

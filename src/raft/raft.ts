@@ -8,16 +8,16 @@
  */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
-import { decodeConfChange, encodeConfChange, messageFault } from "./codec.ts";
-import type { RaftConfig, Restored } from "./config.ts";
+import { decodeConfChange, encodeConfChange, validateMessage } from "./codec.ts";
+import type { RaftConfig, RestoredState } from "./config.ts";
 import {
+  applyCommitHint,
   campaign,
   handleTimeoutNow,
   handleVoteRequest,
   handleVoteResponse,
   isSticky,
   maybeWin,
-  takeCommitHint,
   tick,
 } from "./election.ts";
 import type { Entry, EntryId, EntryKind } from "./entry.ts";
@@ -28,10 +28,8 @@ import type { DropReason, ForwardPropose, Message, Outgoing } from "./message.ts
 import type { ProgressState } from "./progress.ts";
 import { acceptRead, beginReadRound, handleReadResponse } from "./reads.ts";
 import type { Hold, PersistBatch, RaftRole, Ready } from "./ready.ts";
-import { activate, maybeLeaveJoint, proposeConfChange, switchConf } from "./reconfigure.ts";
+import { applyConfChange, maybeLeaveJoint, proposeConfChange, switchConf } from "./reconfigure.ts";
 import {
-  answerStaleLeader,
-  askForReads,
   handleAppend,
   handleAppendResponse,
   handleHeartbeat,
@@ -39,8 +37,10 @@ import {
   handleInstall,
   handleSnapshotSent,
   handleUnreachable,
-  ownProgress,
+  rejectStaleLeader,
   sendAppends,
+  sendReadHeartbeats,
+  updateOwnProgress,
 } from "./replication.ts";
 import { becomeFollower } from "./roles.ts";
 import { CoreState } from "./state.ts";
@@ -75,7 +75,7 @@ export interface RaftStatus {
   readonly leadTransferee: MemberId | undefined;
 }
 
-interface Offer {
+interface ForwardedProposal {
   readonly ref: number;
   readonly kind: EntryKind;
   readonly data: Uint8Array;
@@ -83,7 +83,7 @@ interface Offer {
 
 const NONE: readonly never[] = [];
 
-function handOut<T>(list: readonly T[]): readonly T[] {
+function orNone<T>(list: readonly T[]): readonly T[] {
   return list.length === 0 ? NONE : list;
 }
 
@@ -92,7 +92,7 @@ export class Raft {
   /** True if the last `takeReady` has held back an append. */
   holdsAppends = false;
 
-  constructor(config: RaftConfig, restored: Restored) {
+  constructor(config: RaftConfig, restored: RestoredState) {
     this.#core = new CoreState(config, restored);
   }
 
@@ -104,11 +104,11 @@ export class Raft {
   /** `from` is the authenticated sender. A message that no correct member would send is dropped (J7). */
   step(from: MemberId, message: Message): void {
     const core = this.#core;
-    if (from === core.id || messageFault(message) !== undefined) return;
+    if (from === core.id || validateMessage(message) !== undefined) return;
     switch (message.kind) {
       // These messages carry no term (T1).
       case "forwardPropose":
-        this.#forwarded(from, message);
+        this.#handleForwarded(from, message);
         return;
       case "proposeRefused":
         for (const ref of message.refs) core.dropped.push({ ref, reason: message.reason });
@@ -120,7 +120,7 @@ export class Raft {
         handleReadResponse(core, message);
         return;
     }
-    if (!this.#meetTerm(from, message)) return;
+    if (!this.#checkTerm(from, message)) return;
     switch (message.kind) {
       case "requestVote":
       case "requestPreVote":
@@ -152,25 +152,25 @@ export class Raft {
   }
 
   /** Adopts a newer term. Returns false if the message must be ignored (T2 to T8). */
-  #meetTerm(from: MemberId, message: Exclude<Message, { kind: TermlessKind }>): boolean {
+  #checkTerm(from: MemberId, message: Exclude<Message, { kind: TermlessKind }>): boolean {
     const core = this.#core;
     const { kind, term } = message;
-    const asks = kind === "requestVote" || kind === "requestPreVote";
-    const leads = kind === "append" || kind === "heartbeat" || kind === "installSnapshot";
+    const isVoteRequest = kind === "requestVote" || kind === "requestPreVote";
+    const isFromLeader = kind === "append" || kind === "heartbeat" || kind === "installSnapshot";
     // A candidate must not depose a healthy leader (thesis 4.2.3; T2).
-    if (asks && term > core.term && !message.transfer && isSticky(core)) return false;
-    if (asks || kind === "voteResponse" || kind === "preVoteResponse") takeCommitHint(core, message);
+    if (isVoteRequest && term > core.term && !message.transfer && isSticky(core)) return false;
+    if (isVoteRequest || kind === "voteResponse" || kind === "preVoteResponse") applyCommitHint(core, message);
     if (term > core.term) {
       // A pre-vote names the term of an election that may never begin, so do not adopt it (thesis 9.6; T3). A rejection
       // carries its sender's real term (T4, B31).
       const hypothetical = kind === "requestPreVote" || (kind === "preVoteResponse" && message.granted);
-      if (!hypothetical) becomeFollower(core, term, leads ? from : undefined);
+      if (!hypothetical) becomeFollower(core, term, isFromLeader ? from : undefined);
     } else if (term < core.term) {
       // Without a response, the sender could keep its stale term for ever (T6, T7).
-      if (kind === "append" || kind === "heartbeat") answerStaleLeader(core, from);
+      if (kind === "append" || kind === "heartbeat") rejectStaleLeader(core, from);
       return kind === "requestPreVote";
     }
-    if (!leads) return true;
+    if (!isFromLeader) return true;
     if (core.role === "leader") fail("T8", `${from} leads term ${term} too`);
     if (core.leader !== undefined && core.leader !== from) fail("T8", `${core.leader} and ${from} lead term ${term}`);
     if (core.role !== "follower") becomeFollower(core, term, from);
@@ -180,7 +180,7 @@ export class Raft {
   }
 
   /**
-   * On the leader, each `ref` comes back once, in `Ready.placed` or `Ready.dropped`. Other members forward the
+   * On the leader, each `ref` comes back once, in `Ready.appended` or `Ready.dropped`. Other members forward the
    * proposals to the leader. A `ref` then comes back only if the leader rejects the proposal, and the rejection
    * arrives.
    */
@@ -188,9 +188,9 @@ export class Raft {
     const core = this.#core;
     if (core.role === "leader") {
       for (const { ref, data } of proposals) {
-        const result = this.#place("normal", data, true);
+        const result = this.#appendProposal("normal", data, true);
         if (typeof result === "string") core.dropped.push({ ref, reason: result });
-        else core.placed.push({ ref, id: result });
+        else core.appended.push({ ref, id: result });
       }
       return;
     }
@@ -199,7 +199,7 @@ export class Raft {
       for (const { ref } of proposals) core.dropped.push({ ref, reason: "noLeader" });
       return;
     }
-    let batch: Offer[] = [];
+    let batch: ForwardedProposal[] = [];
     let bytes = 0;
     for (const { ref, data } of proposals) {
       if (batch.length > 0 && bytes + data.length + ENTRY_OVERHEAD > core.config.maxMessageBytes) {
@@ -217,9 +217,9 @@ export class Raft {
     const core = this.#core;
     const { leader } = core;
     if (core.role === "leader") {
-      const result = this.#placeChange(change, true);
+      const result = this.#appendConfChange(change, true);
       if (typeof result === "string") core.dropped.push({ ref, reason: result });
-      else core.placed.push({ ref, id: result });
+      else core.appended.push({ ref, id: result });
     } else if (leader === undefined) {
       core.dropped.push({ ref, reason: "noLeader" });
     } else {
@@ -229,36 +229,36 @@ export class Raft {
   }
 
   /** Forwarded proposals are never forwarded again (U5). */
-  #forwarded(from: MemberId, message: ForwardPropose): void {
+  #handleForwarded(from: MemberId, message: ForwardPropose): void {
     const core = this.#core;
     const peer = core.peer(from);
-    const refused = new Map<DropReason, number[]>();
+    const rejected = new Map<DropReason, number[]>();
     for (const { ref, kind, data } of message.proposals) {
-      const result = core.role === "leader" ? this.#place(kind, data, false) : "noLeader";
+      const result = core.role === "leader" ? this.#appendProposal(kind, data, false) : "noLeader";
       if (typeof result !== "string") {
         if (peer !== undefined) peer.proposed = result.index;
         continue;
       }
-      const refs = refused.get(result);
-      if (refs === undefined) refused.set(result, [ref]);
+      const refs = rejected.get(result);
+      if (refs === undefined) rejected.set(result, [ref]);
       else refs.push(ref);
     }
-    for (const [reason, refs] of refused) core.send(from, { kind: "proposeRefused", refs, reason });
+    for (const [reason, refs] of rejected) core.send(from, { kind: "proposeRefused", refs, reason });
   }
 
   /** Returns the id of the new entry, or why the proposal was dropped (U1 to U3). */
-  #place(kind: EntryKind, data: Uint8Array, own: boolean): EntryId | DropReason {
+  #appendProposal(kind: EntryKind, data: Uint8Array, own: boolean): EntryId | DropReason {
     if (kind === "confChange") {
       try {
-        return this.#placeChange(decodeConfChange(data), own);
+        return this.#appendConfChange(decodeConfChange(data), own);
       } catch (error) {
         if (error instanceof RangeError) return "invalid";
         throw error;
       }
     }
     const core = this.#core;
-    const refusal = this.#refusal(own);
-    if (refusal !== undefined) return refusal;
+    const dropReason = this.#dropReason(own);
+    if (dropReason !== undefined) return dropReason;
     const { uncommittedBytes } = core;
     if (data.length > 0 && uncommittedBytes > 0 && uncommittedBytes + data.length > core.config.uncommittedBytesMax) {
       return "busy";
@@ -266,11 +266,11 @@ export class Raft {
     return core.appendOwn("normal", data);
   }
 
-  #placeChange(change: ConfChange, own: boolean): EntryId | DropReason {
-    return this.#refusal(own) ?? proposeConfChange(this.#core, change);
+  #appendConfChange(change: ConfChange, own: boolean): EntryId | DropReason {
+    return this.#dropReason(own) ?? proposeConfChange(this.#core, change);
   }
 
-  #refusal(own: boolean): DropReason | undefined {
+  #dropReason(own: boolean): DropReason | undefined {
     const core = this.#core;
     // A removed leader leads until a quorum knows of the removal, but accepts no proposals (thesis 4.2.2; M8).
     if (!isVoter(core.conf, core.id)) return own ? "notMember" : "noLeader";
@@ -311,18 +311,18 @@ export class Raft {
   takeReady(hold: Hold = "nothing"): Ready | undefined {
     const core = this.#core;
     if (core.role === "leader") {
-      if (core.reads.waiting.length > 0 && beginReadRound(core)) askForReads(core);
+      if (core.reads.waiting.length > 0 && beginReadRound(core)) sendReadHeartbeats(core);
       if (core.sendDue && hold !== "appends") sendAppends(core, hold === "updates");
     }
     this.holdsAppends = core.sendDue;
     const committed = this.#takeCommitted();
     // Everything that these messages vouch for is already persisted, so they can be sent now.
     if (core.messagesAfter.length > 0 && core.clean && core.writes.idle) {
-      core.checkPromises(core.writes.durableIndex);
+      core.checkAcks(core.writes.durableIndex);
       for (const message of core.messagesAfter) core.messages.push(message);
       core.messagesAfter = [];
     }
-    core.checkPointers();
+    core.checkInvariants();
     const { role, term, leader } = core;
     const isSame = core.soft.role === role && core.soft.term === term && core.soft.leader === leader;
     const soft = isSame ? undefined : { role, term, leader };
@@ -330,26 +330,26 @@ export class Raft {
     if (
       soft === undefined &&
       committed.length + core.messages.length + core.readsDone.length + core.readsDropped.length === 0 &&
-      core.placed.length + core.dropped.length + core.sendSnapshots.length + core.abortSnapshots.length === 0
+      core.appended.length + core.dropped.length + core.sendSnapshots.length + core.abortSnapshots.length === 0
     ) {
       return undefined;
     }
     // The host keeps these lists, so the core must not add to them later (J3).
     const ready: Ready = {
-      messages: handOut(core.messages),
+      messages: orNone(core.messages),
       committed,
-      reads: handOut(core.readsDone),
-      readsDropped: handOut(core.readsDropped),
-      placed: handOut(core.placed),
-      dropped: handOut(core.dropped),
+      reads: orNone(core.readsDone),
+      readsDropped: orNone(core.readsDropped),
+      appended: orNone(core.appended),
+      dropped: orNone(core.dropped),
       soft,
-      sendSnapshots: handOut(core.sendSnapshots),
-      abortSnapshots: handOut(core.abortSnapshots),
+      sendSnapshots: orNone(core.sendSnapshots),
+      abortSnapshots: orNone(core.abortSnapshots),
     };
     if (ready.messages.length > 0) core.messages = [];
     if (ready.reads.length > 0) core.readsDone = [];
     if (ready.readsDropped.length > 0) core.readsDropped = [];
-    if (ready.placed.length > 0) core.placed = [];
+    if (ready.appended.length > 0) core.appended = [];
     if (ready.dropped.length > 0) core.dropped = [];
     if (ready.sendSnapshots.length > 0) core.sendSnapshots = [];
     if (ready.abortSnapshots.length > 0) core.abortSnapshots = [];
@@ -390,16 +390,16 @@ export class Raft {
   takePersist(): PersistBatch | undefined {
     const core = this.#core;
     if (core.clean) return undefined;
-    core.checkPromises(core.log.lastIndex);
+    core.checkAcks(core.log.lastIndex);
     const install = core.installUnwritten ? core.install : undefined;
-    const { cutFrom, entries } = core.log.takeUnwritten();
+    const { truncateFrom, entries } = core.log.takeUnwritten();
     const messagesAfter: readonly Outgoing[] = core.messagesAfter;
     core.messagesAfter = [];
     core.installUnwritten = false;
     core.confUnwritten = false;
     const seq = core.writes.add(core.term, core.votedFor, install, core.log.lastIndex);
     const hardState = { term: core.term, votedFor: core.votedFor, commit: core.commit };
-    return { seq, hardState, cutFrom, entries, install, messagesAfter };
+    return { seq, hardState, truncateFrom, entries, install, messagesAfter };
   }
 
   /** Call this when this write and all earlier ones are durable (W4). */
@@ -417,7 +417,7 @@ export class Raft {
       // A newer snapshot may wait for its own write (B33).
       if (core.install?.index === installed.index) core.install = undefined;
     }
-    ownProgress(core);
+    updateOwnProgress(core);
     if (core.role === "candidate") maybeWin(core);
   }
 
@@ -444,7 +444,7 @@ export class Raft {
    * Returns the resulting configuration.
    */
   applyConfChange(index: LogIndex, change: ConfChange | undefined): ConfState {
-    return activate(this.#core, index, change);
+    return applyConfChange(this.#core, index, change);
   }
 
   snapshotSent(to: MemberId, session: number, status: "ok" | "failed" | "aborted"): void {
@@ -465,12 +465,12 @@ export class Raft {
    * Log compaction: discards the log up to and including `index`. The flushed state must include these entries (thesis
    * 5.1; K1, K2).
    */
-  release(index: LogIndex): void {
+  compact(index: LogIndex): void {
     const core = this.#core;
     if (core.install !== undefined || index <= core.log.base.index) return;
     if (index > core.applied) fail("K1", `release ${index}, applied ${core.applied}`);
     // A follower that still needs these entries gets a snapshot (K4).
-    core.log.release(index);
+    core.log.compact(index);
   }
 
   get conf(): ConfState {

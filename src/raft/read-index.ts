@@ -40,7 +40,7 @@ export class ReadRounds {
   }
 
   /** Called when the leader has committed an entry of its own term (R1). */
-  release(commit: LogIndex): void {
+  unpark(commit: LogIndex): void {
     for (const { ref, from } of this.parked) this.waiting.push({ ref, from, index: commit });
     this.parked = [];
   }

@@ -6,12 +6,12 @@ import { quorumReached } from "./quorum.ts";
 import type { PendingRead } from "./read-index.ts";
 import type { CoreState } from "./state.ts";
 
-function refuse(core: CoreState, ref: number, from: MemberId | undefined, reason: DropReason): void {
+function reject(core: CoreState, ref: number, from: MemberId | undefined, reason: DropReason): void {
   if (from === undefined) core.readsDropped.push({ ref, reason });
   else core.send(from, { kind: "readResponse", ref, index: undefined });
 }
 
-function answer(core: CoreState, reads: readonly PendingRead[]): void {
+function respond(core: CoreState, reads: readonly PendingRead[]): void {
   for (const { ref, from, index } of reads) {
     if (from === undefined) core.readsDone.push({ ref, index });
     else core.send(from, { kind: "readResponse", ref, index });
@@ -28,7 +28,7 @@ function ownTermCommitted(core: CoreState): boolean {
  * keep a deposed leader from responding alone (B03). The last one holds back a new leader, whose commit index may be
  * behind (B02).
  */
-function answersAlone(core: CoreState): boolean {
+function canConfirmAlone(core: CoreState): boolean {
   const { conf } = core;
   return !isJoint(conf) && conf.voters.length === 1 && conf.voters[0] === core.id && ownTermCommitted(core);
 }
@@ -38,16 +38,16 @@ export function acceptRead(core: CoreState, ref: number, from: MemberId | undefi
   const { reads } = core;
   if (core.role !== "leader") {
     if (from === undefined && core.leader !== undefined) forward(core, ref, core.leader);
-    else refuse(core, ref, from, "noLeader");
+    else reject(core, ref, from, "noLeader");
     return;
   }
   // The heartbeats of a read round would keep followers from voting for the next leader (R10).
   if (core.leadTransferee !== undefined || core.removedAt > 0) {
-    refuse(core, ref, from, "transferring");
+    reject(core, ref, from, "transferring");
     return;
   }
   if (reads.count >= core.config.pendingReadsMax) {
-    refuse(core, ref, from, "busy");
+    reject(core, ref, from, "busy");
     return;
   }
   const read = { ref, from, index: core.commit };
@@ -78,8 +78,8 @@ export function handleReadResponse(core: CoreState, message: ReadResponse): void
 /** Starts a round for the waiting reads (R5). Returns whether the leader must send heartbeats for it. */
 export function beginReadRound(core: CoreState): boolean {
   const { reads } = core;
-  if (answersAlone(core)) {
-    answer(core, reads.takeAccepted());
+  if (canConfirmAlone(core)) {
+    respond(core, reads.takeAccepted());
     return false;
   }
   if (reads.round.length > 0) return false;
@@ -92,5 +92,5 @@ export function beginReadRound(core: CoreState): boolean {
 
 /** Responds to the reads that a quorum has confirmed (R2). */
 export function confirmReads(core: CoreState): void {
-  if (core.reads.round.length > 0) answer(core, core.reads.confirm(quorumReached(core.peers, (peer) => peer.readAck)));
+  if (core.reads.round.length > 0) respond(core, core.reads.confirm(quorumReached(core.peers, (peer) => peer.readAck)));
 }

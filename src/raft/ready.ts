@@ -46,7 +46,7 @@ export interface Ready {
   readonly reads: readonly { readonly ref: number; readonly index: LogIndex }[];
   readonly readsDropped: readonly { readonly ref: number; readonly reason: DropReason }[];
   /** Local proposals that this member, as the leader, has appended to its log. */
-  readonly placed: readonly { readonly ref: number; readonly id: EntryId }[];
+  readonly appended: readonly { readonly ref: number; readonly id: EntryId }[];
   /** Local proposals that were dropped. They will never be applied (U3). */
   readonly dropped: readonly { readonly ref: number; readonly reason: DropReason }[];
   /** Undefined if role, term and leader are unchanged. */
@@ -62,7 +62,7 @@ export interface PersistBatch {
   readonly seq: number;
   readonly hardState: HardState;
   /** Truncate the log from this index on, then append `entries` (W3). */
-  readonly cutFrom: LogIndex | undefined;
+  readonly truncateFrom: LogIndex | undefined;
   readonly entries: readonly Entry[];
   /** In the same write, this snapshot replaces the whole log (N9). */
   readonly install: SnapshotMeta | undefined;

@@ -4,7 +4,7 @@ import { EMPTY } from "../base/bytes.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";
 import { encodeConfChange } from "./codec.ts";
 import type { EntryId } from "./entry.ts";
-import { changeConf, confFault, isJoint, isVoter } from "./membership.ts";
+import { changeConf, isJoint, isVoter, validateConf } from "./membership.ts";
 import type { ConfChange, ConfState } from "./membership-types.ts";
 import type { DropReason } from "./message.ts";
 import { membersOf, Progress } from "./progress.ts";
@@ -12,7 +12,7 @@ import { confirmReads } from "./reads.ts";
 import { broadcastHeartbeat, maybeCommit } from "./replication.ts";
 import type { CoreState } from "./state.ts";
 
-const LEAVE: ConfChange = { steps: [], transition: "auto", context: EMPTY };
+const LEAVE_JOINT: ConfChange = { steps: [], transition: "auto", context: EMPTY };
 
 /** Builds the `Progress` list of a new leader, or updates it after a configuration change (M7). */
 export function rebuildPeers(core: CoreState): void {
@@ -59,14 +59,14 @@ export function maybeLeaveJoint(core: CoreState): void {
   // During a leadership transfer the log must not grow, or the transferee would fall behind again (X6).
   if (core.leadTransferee !== undefined) return;
   if (core.applied < core.pendingConfIndex || core.commitTerm !== core.term) return;
-  core.pendingConfIndex = core.appendOwn("confChange", encodeConfChange(LEAVE)).index;
+  core.pendingConfIndex = core.appendOwn("confChange", encodeConfChange(LEAVE_JOINT)).index;
 }
 
 /**
  * A configuration change takes effect when it is applied (M2). If the host rejects it, or it does not fit the current
  * configuration, nothing changes (M6).
  */
-export function activate(core: CoreState, index: LogIndex, change: ConfChange | undefined): ConfState {
+export function applyConfChange(core: CoreState, index: LogIndex, change: ConfChange | undefined): ConfState {
   // An installed snapshot already included this change.
   if (index <= core.confApplied) return core.conf;
   if (index > core.handedOut) fail("M2", `configuration change ${index} was not handed out`);
@@ -82,8 +82,8 @@ export function activate(core: CoreState, index: LogIndex, change: ConfChange | 
 }
 
 export function switchConf(core: CoreState, conf: ConfState): void {
-  const fault = confFault(conf);
-  if (fault !== undefined) fail("V9", fault);
+  const issue = validateConf(conf);
+  if (issue !== undefined) fail("V9", issue);
   core.conf = conf;
   if (core.role !== "leader") return;
   rebuildPeers(core);

@@ -29,7 +29,7 @@ function acknowledge(core: CoreState, to: MemberId, session: number, index: LogI
       waiting.pop();
     }
   }
-  core.sendAfter(to, {
+  core.sendAfterPersist(to, {
     kind: "appendResponse",
     term: core.term,
     session,
@@ -40,8 +40,8 @@ function acknowledge(core: CoreState, to: MemberId, session: number, index: LogI
   });
 }
 
-export function answerStaleLeader(core: CoreState, to: MemberId): void {
-  core.sendAfter(to, {
+export function rejectStaleLeader(core: CoreState, to: MemberId): void {
+  core.sendAfterPersist(to, {
     kind: "appendResponse",
     term: core.term,
     session: 0,
@@ -64,8 +64,8 @@ export function handleAppend(core: CoreState, from: MemberId, message: Append): 
   if (log.termAt(prevIndex) !== prevTerm) {
     if (prevIndex === core.commit) requireCommitted(core, message);
     // Give the leader a hint: the last index where the logs may agree (A7).
-    const hint = log.floor(prevIndex, prevTerm);
-    core.sendAfter(from, {
+    const hint = log.findConflictByTerm(prevIndex, prevTerm);
+    core.sendAfterPersist(from, {
       kind: "appendResponse",
       term: core.term,
       session,
@@ -78,7 +78,7 @@ export function handleAppend(core: CoreState, from: MemberId, message: Append): 
   }
   // A delayed message may end before the log does. So truncate the log only where an entry conflicts (thesis 3.5; A3,
   // A4).
-  const known = log.matching(entries);
+  const known = log.countMatching(entries);
   if (known < entries.length) {
     const first = entries[known]!.index;
     if (first <= log.lastIndex) core.truncateFrom(first);
@@ -129,7 +129,7 @@ export function handleInstall(core: CoreState, from: MemberId, message: InstallS
   }
   if (!isMember(conf, core.id)) return;
   // The snapshot replaces the whole log, so acknowledgements of the old entries must not be sent (N9, B21).
-  core.writes.clip(index - 1);
+  core.writes.truncateAfter(index - 1);
   core.withdrawAcks(core.commit + 1);
   log.reset({ index, term: snapshotTerm });
   core.commit = index;
@@ -163,11 +163,11 @@ export function maybeCommit(core: CoreState): void {
   if (index <= core.commit || !Number.isFinite(index) || core.log.termAt(index) !== core.term) return;
   core.commitTo(index, "V8");
   core.sendDue = true;
-  if (core.reads.parked.length > 0) core.reads.release(core.commit);
+  if (core.reads.parked.length > 0) core.reads.unpark(core.commit);
 }
 
 /** The leader counts its own copy only once it is persisted (thesis 10.2.1; A15). */
-export function ownProgress(core: CoreState): void {
+export function updateOwnProgress(core: CoreState): void {
   if (core.role !== "leader") return;
   const self = core.peer(core.id);
   if (self === undefined) return;
@@ -217,11 +217,11 @@ function handleRejection(core: CoreState, peer: Progress, message: AppendRespons
     peer.becomeProbe(peer.match + 1, false);
   } else {
     if (rejected !== peer.next - 1) return;
-    const floor = hintTerm === 0 ? hintIndex : core.log.floor(hintIndex, hintTerm);
+    const lastMatch = hintTerm === 0 ? hintIndex : core.log.findConflictByTerm(hintIndex, hintTerm);
     // If the follower rejects an entry that it has acknowledged, its response is stale, or its disk has lost the entry.
     // Then wait for its next heartbeat response, because the next append could be rejected at once too (G6).
     const suspect = rejected <= peer.match;
-    peer.becomeProbe(Math.max(peer.match + 1, Math.min(rejected, floor + 1)), suspect);
+    peer.becomeProbe(Math.max(peer.match + 1, Math.min(rejected, lastMatch + 1)), suspect);
   }
   core.sendDue = true;
 }
@@ -240,10 +240,10 @@ export function handleHeartbeatResponse(core: CoreState, from: MemberId, message
   // A response to a read round also confirms all earlier rounds (R2).
   if (message.readRound > peer.readAck && message.readRound <= core.reads.newest) {
     peer.readAck = message.readRound;
-    core.readAnswers += 1;
-    peer.answerOrder = core.readAnswers;
+    core.readResponses += 1;
+    peer.responseOrder = core.readResponses;
     confirmReads(core);
-    maybeLeave(core);
+    maybeStepDownRemoved(core);
   }
 }
 
@@ -251,7 +251,7 @@ export function broadcastHeartbeat(core: CoreState): void {
   core.heartbeatElapsed = 0;
   // A removed leader must know that this very heartbeat arrived, so the heartbeat gets a new round number (M8).
   if (core.removedAt > 0) core.reads.newest += 1;
-  core.askedAll = core.reads.newest;
+  core.broadcastRound = core.reads.newest;
   for (const peer of core.peers) if (peer.id !== core.id) sendHeartbeat(core, peer);
 }
 
@@ -268,7 +268,7 @@ function sendHeartbeat(core: CoreState, peer: Progress): void {
  *
  * A member that forwarded a read gets a heartbeat too, because it needs the commit index to serve the read.
  */
-export function askForReads(core: CoreState): void {
+export function sendReadHeartbeats(core: CoreState): void {
   const { conf, peers } = core;
   const self = core.peer(core.id);
   if (isJoint(conf) || self?.isVoter !== true || core.removedAt > 0) {
@@ -276,7 +276,7 @@ export function askForReads(core: CoreState): void {
     return;
   }
   const others = peers.filter((peer) => peer.isVoter && peer !== self);
-  others.sort((a, b) => b.readAck - a.readAck || b.match - a.match || a.answerOrder - b.answerOrder);
+  others.sort((a, b) => b.readAck - a.readAck || b.match - a.match || a.responseOrder - b.responseOrder);
   const sentTo = new Set(others.slice(0, majority(conf.voters.length) - 1));
   for (const peer of peers)
     if (sentTo.has(peer) || core.reads.round.some(({ from }) => from === peer.id)) sendHeartbeat(core, peer);
@@ -286,14 +286,14 @@ export function askForReads(core: CoreState): void {
  * A removed leader leads until a quorum knows of the removal. Then it transfers the leadership to a member with the
  * whole log, so that the cluster does not wait for an election timeout (thesis 4.2.2; M8).
  */
-function maybeLeave(core: CoreState): void {
+function maybeStepDownRemoved(core: CoreState): void {
   if (core.removedAt === 0) return;
   const informed = ({ removalRound, readAck }: Progress): number => Number(removalRound > 0 && readAck >= removalRound);
   if (quorumReached(core.peers, informed) < 1) return;
   const { term: at, lastId } = core;
-  const heir = core.peers.find((peer) => peer.isVoter && peer.recentActive && peer.match === lastId.index);
-  if (heir !== undefined) {
-    core.send(heir.id, { kind: "timeoutNow", term: at, lastIndex: lastId.index, lastTerm: lastId.term });
+  const transferee = core.peers.find((peer) => peer.isVoter && peer.recentActive && peer.match === lastId.index);
+  if (transferee !== undefined) {
+    core.send(transferee.id, { kind: "timeoutNow", term: at, lastIndex: lastId.index, lastTerm: lastId.term });
   }
   becomeFollower(core, core.term, undefined);
 }
@@ -325,7 +325,7 @@ export function handleSnapshotSent(core: CoreState, to: MemberId, session: numbe
 export function sendAppends(core: CoreState, holdUpdates: boolean): void {
   core.sendDue = false;
   for (const peer of core.peers) if (peer.id !== core.id) sendTo(core, peer, holdUpdates);
-  core.copied = undefined;
+  core.cachedEntries = undefined;
 }
 
 function sendTo(core: CoreState, peer: Progress, holdUpdates: boolean): void {
@@ -345,9 +345,9 @@ function sendTo(core: CoreState, peer: Progress, holdUpdates: boolean): void {
       }
       // Also send a new commit index. If the in-flight window is full, the follower's next response triggers this
       // (A16).
-      const tell = !peer.inflights.full && peer.sentCommit < Math.min(core.commit, peer.next - 1);
-      const waits = tell && holdUpdates && peer.sentCommit >= peer.proposed;
-      if (!sent && (peer.force || (tell && !waits))) sendOne(core, peer, true);
+      const hasCommitUpdate = !peer.inflights.full && peer.sentCommit < Math.min(core.commit, peer.next - 1);
+      const waits = hasCommitUpdate && holdUpdates && peer.sentCommit >= peer.proposed;
+      if (!sent && (peer.force || (hasCommitUpdate && !waits))) sendOne(core, peer, true);
       else if (!sent && waits) core.sendDue = true;
       peer.force = false;
     }
@@ -365,8 +365,9 @@ function sendOne(core: CoreState, peer: Progress, empty: boolean): boolean {
   }
   let entries: readonly Entry[] = NO_ENTRIES;
   if (!empty && peer.next <= log.lastIndex) {
-    if (core.copied?.[0]?.index !== peer.next) core.copied = log.from(peer.next, config.maxMessageBytes);
-    entries = core.copied;
+    if (core.cachedEntries?.[0]?.index !== peer.next)
+      core.cachedEntries = log.entriesFrom(peer.next, config.maxMessageBytes);
+    entries = core.cachedEntries;
   }
   core.send(peer.id, {
     kind: "append",

@@ -9,14 +9,14 @@ export function becomeFollower(core: CoreState, term: Term, leader: MemberId | u
     core.term = term;
     core.votedFor = undefined;
   }
-  if (core.role === "leader") leaveLeadership(core);
+  if (core.role === "leader") stepDown(core);
   if (core.role !== "follower") core.resetElectionTimer();
   core.role = "follower";
   core.tally.clear();
   core.setLeader(leader);
 }
 
-function leaveLeadership(core: CoreState): void {
+function stepDown(core: CoreState): void {
   for (const peer of core.peers) {
     if (peer.snapshotSession !== 0) core.abortSnapshots.push({ to: peer.id, session: peer.snapshotSession });
   }

@@ -2,11 +2,11 @@
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId, Term } from "../base/ids.ts";
 import { logIndex, term } from "../base/ids.ts";
-import type { RaftConfig, Restored } from "./config.ts";
+import type { RaftConfig, RestoredState } from "./config.ts";
 import type { Entry, EntryId, EntryKind } from "./entry.ts";
 import { Writes } from "./inflight-writes.ts";
 import { RaftLog } from "./log.ts";
-import { confFault } from "./membership.ts";
+import { validateConf } from "./membership.ts";
 import type { ConfState, SnapshotMeta } from "./membership-types.ts";
 import type { DropReason, Message, Outgoing } from "./message.ts";
 import type { Progress } from "./progress.ts";
@@ -47,9 +47,9 @@ export class CoreState {
   peers: Progress[] = [];
   /** The last session number given to an added member or to a snapshot stream. */
   lastSession: number = 0;
-  readAnswers: number = 0;
+  readResponses: number = 0;
   /** The newest read round that was sent to all members. */
-  askedAll: number = 0;
+  broadcastRound: number = 0;
   /** No configuration change is proposed before this entry is applied (M4). */
   pendingConfIndex: number = 0;
   /** Bytes of this leader's proposals that are not applied yet (U1). */
@@ -64,7 +64,7 @@ export class CoreState {
    * Entries copied from the log for one follower. The next follower often needs the same ones. Valid within one
    * `takeReady`.
    */
-  copied: readonly Entry[] | undefined;
+  cachedEntries: readonly Entry[] | undefined;
 
   /** The snapshot whose installation is not persisted yet (W6). */
   install: SnapshotMeta | undefined;
@@ -79,13 +79,13 @@ export class CoreState {
   messagesAfter: Outgoing[] = [];
   readsDone: { readonly ref: number; readonly index: LogIndex }[] = [];
   readsDropped: { readonly ref: number; readonly reason: DropReason }[] = [];
-  placed: { readonly ref: number; readonly id: EntryId }[] = [];
+  appended: { readonly ref: number; readonly id: EntryId }[] = [];
   dropped: { readonly ref: number; readonly reason: DropReason }[] = [];
   sendSnapshots: Ready["sendSnapshots"][number][] = [];
   abortSnapshots: Ready["abortSnapshots"][number][] = [];
   soft: SoftState;
 
-  constructor(config: RaftConfig, restored: Restored) {
+  constructor(config: RaftConfig, restored: RestoredState) {
     checkConfig(config);
     const { hardState, base, entries, applied, conf } = restored;
     this.config = config;
@@ -102,8 +102,8 @@ export class CoreState {
     if (this.commit > this.log.lastIndex)
       fail("W8", `commit ${this.commit} above the last entry ${this.log.lastIndex}`);
     if (applied < base.index) fail("V2", `applied ${applied} below the base ${base.index}`);
-    const fault = confFault(conf);
-    if (fault !== undefined) fail("V9", fault);
+    const issue = validateConf(conf);
+    if (issue !== undefined) fail("V9", issue);
     this.applied = applied;
     this.handedOut = applied;
     this.confApplied = applied;
@@ -121,7 +121,7 @@ export class CoreState {
    * Sends a message after the next disk write, such as a vote or an acknowledgement. Rejections go this way too, so
    * that they do not overtake those.
    */
-  sendAfter(to: MemberId, message: Message): void {
+  sendAfterPersist(to: MemberId, message: Message): void {
     this.messagesAfter.push({ to, message });
   }
 
@@ -163,7 +163,7 @@ export class CoreState {
     if (index <= this.commit) fail("V3", `cut at ${index}, committed ${this.commit}`);
     if (this.role === "leader") fail("V5", "a leader rewrites its own log");
     this.log.truncateFrom(index);
-    this.writes.clip(index - 1);
+    this.writes.truncateAfter(index - 1);
     this.withdrawAcks(index);
   }
 
@@ -176,7 +176,7 @@ export class CoreState {
   }
 
   /** The next write ends at entry `last`, so no acknowledgement may cover a later entry (V10). */
-  checkPromises(last: number): void {
+  checkAcks(last: number): void {
     for (const { message } of this.messagesAfter) {
       if (message.kind !== "appendResponse" || message.rejected || message.index <= last) continue;
       fail("V10", `acknowledges ${message.index}, the disk will end at ${last}`);
@@ -200,7 +200,7 @@ export class CoreState {
     this.forwardedReads.clear();
   }
 
-  checkPointers(): void {
+  checkInvariants(): void {
     const { log, commit, applied, handedOut, writes, role, peers, uncommittedBytes } = this;
     if (commit > log.lastIndex || handedOut > commit || applied > handedOut) {
       fail("V2", `applied ${applied}, handed out ${handedOut}, commit ${commit}, last ${log.lastIndex}`);

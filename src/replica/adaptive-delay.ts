@@ -3,7 +3,7 @@
  * delay, the next 3 delays are skipped. If the delay after these is useless too, 15 are skipped, then 63, and at most
  * 255. Each useful delay halves that number.
  */
-export class TriedWait {
+export class AdaptiveDelay {
   #skipped = 0;
   #left = 0;
 
@@ -13,7 +13,7 @@ export class TriedWait {
     return false;
   }
 
-  ended(wasWorthIt: boolean): void {
+  report(wasWorthIt: boolean): void {
     if (wasWorthIt) {
       this.#skipped >>= 1;
       return;

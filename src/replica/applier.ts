@@ -3,7 +3,7 @@
  * of a million keys), and heartbeats must go on meanwhile. A slice has a fixed number of steps and no time limit, so
  * that a simulation is deterministic.
  */
-import { LONG_VALUE } from "../base/bytes.ts";
+import { LARGE_VALUE } from "../base/bytes.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import { decodeConfChange } from "../raft/codec.ts";
@@ -11,9 +11,9 @@ import type { Entry } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { Envelope } from "../state-machine/command.ts";
 import { requestsIn } from "../state-machine/entry-codec.ts";
-import type { Applied, Machine } from "../state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 
-export interface ApplierTurns {
+export interface ApplierPacing {
   /** The maximum number of state machine steps in one iteration. */
   readonly steps: number;
   /**
@@ -24,7 +24,7 @@ export interface ApplierTurns {
 }
 
 /** An iteration takes a few milliseconds (bench/micro/hot-paths.ts). */
-const TURNS: ApplierTurns = { steps: 2_048 };
+const DEFAULT_PACING: ApplierPacing = { steps: 2_048 };
 
 /** A request that needs more steps continues in the next iteration. */
 const REQUEST_STEPS = 512;
@@ -33,42 +33,42 @@ export interface ApplierHost {
   /** The decoded requests of an entry, if this member has them already. */
   decoded(index: LogIndex, term: Term): readonly Envelope[] | undefined;
   /** Returns true if a caller on this member waits for the result. */
-  wanted(envelope: Envelope): boolean;
+  isAwaited(envelope: Envelope): boolean;
   /**
-   * Backpressure: too many changes wait for a flush, so the applier starts no new entry until `Applier.proceed` is
+   * Backpressure: too many changes wait for a flush, so the applier starts no new entry until `Applier.resume` is
    * called.
    */
   isFull(): boolean;
   /** A request was applied. `change` is the configuration change to apply, if any. */
   onApplied(applied: Applied, entry: Entry, change: ConfChange | undefined): void;
   /** Called at the end of an iteration in which an entry was completed. `index` is the last such entry. */
-  onTurn(index: LogIndex): void;
+  onIterationEnd(index: LogIndex): void;
   onFailure(error: unknown): void;
 }
 
 export class Applier {
-  machine: Machine;
+  machine: StateMachine;
   readonly #clock: Clock;
   readonly #host: ApplierHost;
-  readonly #turns: ApplierTurns;
+  readonly #pacing: ApplierPacing;
   #queue: Entry[] = [];
   #head = 0;
   /** The number of committed requests in entries that the state machine has not started. */
   backlog: number = 0;
   /** For each `push` whose entries are not all applied: its last entry, and its time. Oldest first. */
-  #waits: { readonly index: LogIndex; readonly since: number }[] = [];
+  #pendingPushes: { readonly index: LogIndex; readonly since: number }[] = [];
   #current: Entry | undefined;
   #currentChange: ConfChange | undefined;
   #scheduled = false;
-  #inTurn = false;
+  #inIteration = false;
   #stopped = false;
   #boundaryCallbacks: (() => void)[] = [];
 
-  constructor(machine: Machine, clock: Clock, host: ApplierHost, turns: ApplierTurns = TURNS) {
+  constructor(machine: StateMachine, clock: Clock, host: ApplierHost, pacing: ApplierPacing = DEFAULT_PACING) {
     this.machine = machine;
     this.#clock = clock;
     this.#host = host;
-    this.#turns = turns;
+    this.#pacing = pacing;
   }
 
   push(entries: readonly Entry[]): void {
@@ -79,17 +79,17 @@ export class Applier {
     }
     if (!this.#scheduled) this.#run();
     if (entries.length === 0 || (this.#current === undefined && this.backlog === 0)) return;
-    this.#waits.push({ index: entries.at(-1)!.index, since: this.#clock.now() });
+    this.#pendingPushes.push({ index: entries.at(-1)!.index, since: this.#clock.now() });
   }
 
   /** How many milliseconds the oldest committed entry has waited to be applied. 0 if none waits. */
   get lagMs(): number {
-    const [oldest] = this.#waits;
+    const [oldest] = this.#pendingPushes;
     return oldest === undefined ? 0 : this.#clock.now() - oldest.since;
   }
 
   /** Call this after each flush. The applier may have paused because too many changes waited for a flush. */
-  proceed(): void {
+  resume(): void {
     if (!this.#scheduled && this.backlog > 0) this.#run();
   }
 
@@ -98,8 +98,8 @@ export class Applier {
    * callback resolves a promise, the code that awaits it still runs between these two entries.
    */
   atBoundary(callback: () => void): void {
-    if (this.#current === undefined && !this.#inTurn) {
-      this.#holdThisTurn();
+    if (this.#current === undefined && !this.#inIteration) {
+      this.#yieldIteration();
       callback();
     } else {
       this.#boundaryCallbacks.push(callback);
@@ -107,56 +107,56 @@ export class Applier {
   }
 
   /** A snapshot has replaced the state. Discards the entries that were queued for the old state. */
-  replace(machine: Machine): void {
+  replace(machine: StateMachine): void {
     this.machine = machine;
     this.#clear();
     this.#current = undefined;
-    this.#atBoundaryNow();
+    this.#runBoundaryCallbacks();
   }
 
   stop(): void {
     this.#stopped = true;
     this.#clear();
     // Otherwise the callers of `atBoundary` would wait for ever. They check themselves whether the member has stopped.
-    this.#atBoundaryNow();
+    this.#runBoundaryCallbacks();
   }
 
   #clear(): void {
     this.#queue = [];
     this.#head = 0;
     this.backlog = 0;
-    this.#waits = [];
+    this.#pendingPushes = [];
   }
 
   #run(): void {
     this.#scheduled = false;
     if (this.#stopped) return;
-    this.#inTurn = true;
+    this.#inIteration = true;
     try {
-      this.#turn();
+      this.#iterate();
     } catch (error) {
       this.#host.onFailure(error);
     } finally {
-      this.#inTurn = false;
+      this.#inIteration = false;
     }
     // `atBoundary` was called after the last entry of this iteration.
     if (this.#current === undefined && this.#boundaryCallbacks.length > 0) {
-      this.#holdThisTurn();
-      this.#atBoundaryNow();
+      this.#yieldIteration();
+      this.#runBoundaryCallbacks();
     }
   }
 
   /** Applies nothing more in this iteration, and schedules the next one. */
-  #holdThisTurn(): void {
+  #yieldIteration(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    const { pauseMs } = this.#turns;
+    const { pauseMs } = this.#pacing;
     if (pauseMs === undefined) this.#clock.defer(() => this.#run());
     else this.#clock.after(pauseMs(), () => this.#run());
   }
 
-  #turn(): void {
-    let { steps } = this.#turns;
+  #iterate(): void {
+    let { steps } = this.#pacing;
     let last: LogIndex | undefined;
     let isFull = false;
     while (steps > 0) {
@@ -182,8 +182,8 @@ export class Applier {
       if (!applied.isLast) continue;
       last = entry.index;
       if (this.#boundaryCallbacks.length > 0) {
-        this.#holdThisTurn();
-        this.#atBoundaryNow();
+        this.#yieldIteration();
+        this.#runBoundaryCallbacks();
         break;
       }
     }
@@ -192,31 +192,31 @@ export class Applier {
       this.#queue = this.#queue.slice(this.#head);
       this.#head = 0;
     }
-    if ((this.#current !== undefined || waiting > 0) && !isFull) this.#holdThisTurn();
+    if ((this.#current !== undefined || waiting > 0) && !isFull) this.#yieldIteration();
     if (last === undefined) return;
-    while (this.#waits.length > 0 && this.#waits[0]!.index <= last) this.#waits.shift();
-    this.#host.onTurn(last);
+    while (this.#pendingPushes.length > 0 && this.#pendingPushes[0]!.index <= last) this.#pendingPushes.shift();
+    this.#host.onIterationEnd(last);
   }
 
   #begin(entry: Entry): void {
     this.#current = entry;
     const { index, term } = entry;
-    const { wanted } = this.#host;
+    const { isAwaited: wanted } = this.#host;
     if (entry.kind === "confChange") {
       const change = decodeConfChange(entry.data);
       this.#currentChange = change;
-      this.machine.begin({ index, term, data: change.context, wanted });
+      this.machine.begin({ index, term, data: change.context, isAwaited: wanted });
       return;
     }
     this.#currentChange = undefined;
     // Decode large requests from the entry's own bytes. Then the state can point to their values in the WAL (the value
     // log), and need not store them again.
-    const isLong = entry.data.length >= LONG_VALUE * requestsIn(entry);
-    const envelopes = isLong ? undefined : this.#host.decoded(index, term);
-    this.machine.begin({ index, term, data: entry.data, envelopes, wanted });
+    const isLarge = entry.data.length >= LARGE_VALUE * requestsIn(entry);
+    const envelopes = isLarge ? undefined : this.#host.decoded(index, term);
+    this.machine.begin({ index, term, data: entry.data, envelopes, isAwaited: wanted });
   }
 
-  #atBoundaryNow(): void {
+  #runBoundaryCallbacks(): void {
     const callbacks = this.#boundaryCallbacks;
     this.#boundaryCallbacks = [];
     for (const callback of callbacks) callback();

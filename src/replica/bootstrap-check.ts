@@ -5,19 +5,19 @@ import { type ClusterId, NO_CLUSTER } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import { decodeResponse, encodeResponse } from "../protocol/codec.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
-import { refusalOf } from "../transport/handshake.ts";
+import { errorFromCloseReason } from "../transport/handshake.ts";
 import type { Connection } from "../transport/network.ts";
 import { PeerMesh } from "../transport/peers.ts";
 import { type InitialState, initialStateOf } from "./bootstrap.ts";
 import { FirstStart, type FirstStartStep } from "./first-start.ts";
-import { decodeHello, encodeHello, mayTell } from "./hello.ts";
+import { decodeHello, encodeHello, mayServeUnconfirmed } from "./hello.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 
-/** How long `tellMembers` waits for a linearizable read that confirms its member list. */
-const CONFIRM_MS = 2_000;
+/** How long `serveMemberList` waits for a linearizable read that confirms its member list. */
+const CONFIRM_TIMEOUT_MS = 2_000;
 /** How often this member logs which members have not responded. */
-const REPORT_MS = 5_000;
-const LAST_WORDS_MS = 50;
+const REPORT_INTERVAL_MS = 5_000;
+const LINGER_MS = 50;
 
 /**
  * Returns the initial state of a member without data. First waits until all other members have confirmed that they
@@ -49,7 +49,7 @@ class BootstrapCheck {
   readonly #start: FirstStart;
   readonly #mesh: PeerMesh;
   readonly #isListening: boolean;
-  readonly #isSure: boolean;
+  readonly #skipsWaitForPeers: boolean;
   readonly #settled = deferred<FinalStep>();
 
   constructor(world: ReplicaWorld, options: ReplicaOptions, initial: InitialState, peerUrl: string | undefined) {
@@ -58,7 +58,7 @@ class BootstrapCheck {
     this.#initial = initial;
     this.#start = new FirstStart(name, peerUrl, initial);
     this.#isListening = listenUrl !== undefined;
-    this.#isSure = bootstrap.kind !== "alone" && bootstrap.skipWaitForPeers === true;
+    this.#skipsWaitForPeers = bootstrap.kind !== "alone" && bootstrap.skipWaitForPeers === true;
     this.#mesh = new PeerMesh({
       ...world,
       allowedOrigins,
@@ -66,30 +66,30 @@ class BootstrapCheck {
       secret,
       listenUrl,
       maxFrameBytes: 1 << 20,
-      hello: () => encodeHello({ holdsData: false, noted: [], clusterId: NO_CLUSTER }),
+      hello: () => encodeHello({ holdsData: false, seenMembers: [], clusterId: NO_CLUSTER }),
       // A member that was added later, and that has data, may have seen this one with data.
       onUnknown: ({ id, incarnation }) => {
         if (incarnation > 0) this.#mesh.setPeers([...initial.peersToCheck, { id, urls: [] }]);
       },
-      onHello: async (peer, bytes) => this.#start.heard(peer, decodeHello(bytes)),
+      onHello: async (peer, bytes) => this.#start.onHello(peer, decodeHello(bytes)),
       onMessage: () => {},
-      onUp: (peer) => this.#do(this.#start.connected(peer)),
+      onUp: (peer) => this.#execute(this.#start.connected(peer)),
       onDown: () => {},
       onRoundTrip: () => {},
       onStream: (_from, connection) => connection.close("waiting"),
-      onRefused: (url, refusal) => this.#do(this.#start.refused(url, refusal)),
+      onRejected: (url, rejection) => this.#execute(this.#start.onRejected(url, rejection)),
     });
   }
 
   async wait(aborted: Promise<void>): Promise<FinalStep> {
     const { clock, log } = this.#world;
-    const report = clock.every(REPORT_MS, () => {
-      const { waitsFor } = this.#start;
+    const report = clock.every(REPORT_INTERVAL_MS, () => {
+      const { waitingFor: waitsFor } = this.#start;
       log.warn(
         { waitingFor: waitsFor },
         "this member is new: it waits until every other member has answered once (docs/operations/troubleshooting.md#a-new-member-waits-for-a-lost-one)",
       );
-      this.#do(this.#isSure ? this.#start.waitNoLonger() : this.#start.remind());
+      this.#execute(this.#skipsWaitForPeers ? this.#start.skipWait() : this.#start.recheck());
     });
     try {
       if (this.#isListening) await this.#mesh.listen();
@@ -104,45 +104,46 @@ class BootstrapCheck {
     }
   }
 
-  #do(step: FirstStartStep): void {
+  #execute(step: FirstStartStep): void {
     switch (step.kind) {
       case "wait":
         break;
       case "ask":
-        void this.#ask(step.url);
+        void this.#requestMembers(step.url);
         break;
       case "refuse":
         this.#settled.reject(step.error);
         break;
       default:
         // A peer may still wait for this member's response. So keep the connections open until that response is sent.
-        this.#world.clock.after(LAST_WORDS_MS, () => {
-          if (step.kind === "checkAgain" || this.#start.mayBegin) this.#settled.resolve(step);
+        this.#world.clock.after(LINGER_MS, () => {
+          if (step.kind === "checkAgain" || this.#start.mayStart) this.#settled.resolve(step);
         });
     }
   }
 
-  async #ask(url: string): Promise<void> {
-    const step = await askMembers(this.#mesh, url, this.#world.clock).then(
-      ({ clusterId, members }) => this.#start.told(clusterId, members),
-      (error) => this.#start.notTold(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
+  async #requestMembers(url: string): Promise<void> {
+    const step = await requestMemberList(this.#mesh, url, this.#world.clock).then(
+      ({ clusterId, members }) => this.#start.onMemberList(clusterId, members),
+      (error) =>
+        this.#start.onMemberListError(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
     );
-    this.#do(step);
+    this.#execute(step);
   }
 }
 
-async function askMembers(
+async function requestMemberList(
   mesh: PeerMesh,
   url: string,
   clock: Clock,
 ): Promise<{ readonly clusterId: ClusterId; readonly members: readonly Member[] }> {
-  const connection = await mesh.ask(url);
-  const answered = deferred<Uint8Array>();
-  connection.onFrame = (frame) => answered.resolve(frame.slice());
-  connection.onClose = (reason) => answered.reject(refusalOf(reason));
-  const timer = clock.after(2 * CONFIRM_MS, () => answered.reject(new StoreError("TIMEOUT")));
+  const connection = await mesh.openQuery(url);
+  const response = deferred<Uint8Array>();
+  connection.onFrame = (frame) => response.resolve(frame.slice());
+  connection.onClose = (reason) => response.reject(errorFromCloseReason(reason));
+  const timer = clock.after(2 * CONFIRM_TIMEOUT_MS, () => response.reject(new StoreError("TIMEOUT")));
   try {
-    const { header, result } = decodeResponse(await answered.promise);
+    const { header, result } = decodeResponse(await response.promise);
     if (result.kind !== "members") throw new StoreError("INTERNAL");
     return { clusterId: header.clusterId, members: result.members };
   } finally {
@@ -151,8 +152,8 @@ async function askMembers(
   }
 }
 
-/** Responds to `askMembers` with this member's member list. */
-export async function tellMembers(
+/** Responds to `requestMemberList` with this member's member list. */
+export async function serveMemberList(
   connection: Connection,
   cluster: {
     readonly clock: Clock;
@@ -162,11 +163,11 @@ export async function tellMembers(
   },
 ): Promise<void> {
   const { clock, linearizable, members, header } = cluster;
-  const isConfirmed = await linearizable(clock.now() + CONFIRM_MS).then(
+  const isConfirmed = await linearizable(clock.now() + CONFIRM_TIMEOUT_MS).then(
     () => true,
     () => false,
   );
-  if (!isConfirmed && !mayTell(members())) {
+  if (!isConfirmed && !mayServeUnconfirmed(members())) {
     connection.close("UNAVAILABLE: there is no leader");
     return;
   }

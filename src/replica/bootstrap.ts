@@ -117,7 +117,7 @@ export function initialStateOf(
       };
     }
     case "join":
-      return joining(bootstrap);
+      return joinState(bootstrap);
   }
 }
 
@@ -130,7 +130,11 @@ export function restoredClusterId(world: Pick<World, "hmac">, configured: Cluste
 }
 
 /** The initial state of a member that was added to a running cluster. */
-export function joining({ id, clusterId, members }: Omit<Extract<Bootstrap, { kind: "join" }>, "kind">): InitialState {
+export function joinState({
+  id,
+  clusterId,
+  members,
+}: Omit<Extract<Bootstrap, { kind: "join" }>, "kind">): InitialState {
   return {
     memberId: id,
     clusterId,
@@ -147,16 +151,16 @@ export function joining({ id, clusterId, members }: Omit<Extract<Bootstrap, { ki
  * The name of a marker directory in the data directory. It exists if this member's data diverged from that of most
  * members.
  */
-export const OTHER_DATA = "other-data";
-const KEEP =
+export const DIVERGED_MARKER = "other-data";
+const KEEP_DIR_HINT =
   "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#old-copies says how to go on";
 
-export function otherData(): StoreError {
-  return mismatch(`has other data than most members. ${KEEP}. Until then, the member does not start`);
+export function divergedError(): StoreError {
+  return mismatch(`has other data than most members. ${KEEP_DIR_HINT}. Until then, the member does not start`);
 }
 
 /** Throws `DATA_DIR_MISMATCH` if the directory belongs to another member. */
-export function requireOwn(
+export function requireOwnDataDir(
   world: Pick<World, "hmac">,
   { name, bootstrap }: Pick<ReplicaOptions, "name" | "bootstrap">,
   identity: MemberIdentity,
@@ -211,7 +215,7 @@ function mismatch(why: string, cause?: unknown): StoreError {
  * the member has run before. If it is not in the list, throws `MEMBER_REMOVED` if `isRemoved` is set, and otherwise
  * `BAD_CONFIG`.
  */
-export function placeFor(
+export function findSelfIn(
   name: string,
   peerUrl: string | undefined,
   members: readonly Member[],
@@ -226,7 +230,7 @@ export function placeFor(
       : `quorate: the cluster has no member with the peer address ${peerUrl}`;
     const command = `quorate member add ${name} --peer-urls ${peerUrl}${endpoints(members)}`;
     throw new StoreError(isRemoved ? "MEMBER_REMOVED" : "BAD_CONFIG", {
-      message: `${why}${isRemoved ? ". To have it back" : ""}: ${running(command)}`,
+      message: `${why}${isRemoved ? ". To have it back" : ""}: ${runHint(command)}`,
       details: { why, command },
     });
   }
@@ -245,16 +249,16 @@ export function dataLost(
   details: ErrorDetails = {},
 ): StoreError {
   const why = `quorate: ${reason}. If its disk is not mounted, mount it, and start the member again. If its data is lost`;
-  const command = replacing(name, members);
-  const message = `${why}: ${running(command)}`;
+  const command = replaceCommand(name, members);
+  const message = `${why}: ${runHint(command)}`;
   return new StoreError("MEMBER_DATA_LOST", { message, details: { ...details, why, command } });
 }
 
 /** The error's `details` have the command too, so that `quorate server` can print it on a line of its own. */
-const running = (command: string): string => `run \`${command}\`, then start it as before`;
+const runHint = (command: string): string => `run \`${command}\`, then start it as before`;
 
 /** The command that replaces a member which has lost data. */
-function replacing(name: string, members: readonly Member[]): string {
+function replaceCommand(name: string, members: readonly Member[]): string {
   const others = members.filter((member) => member.name !== name);
   return `quorate member replace ${name}${endpoints(others)}`;
 }
@@ -263,19 +267,19 @@ function replacing(name: string, members: readonly Member[]): string {
  * Translates the invariant violations that reveal a stale copy of a data directory. With A14, this member lacks entries
  * that it has acknowledged to the leader. With A3 and N11, the leader lacks committed entries that this member has.
  */
-function namedLoss(error: unknown): unknown {
+function asDataLossError(error: unknown): unknown {
   if (!(error instanceof InvariantError)) return error;
   const { rule, what } = error;
   if (rule === "A14") {
     return walCorrupt(`${what}. Its directory may be an old copy, or its disk has lost writes`, {}, error);
   }
   if (rule !== "A3" && rule !== "N11") return error;
-  return mismatch(`has writes that the other members have lost: ${what}. ${KEEP}`, error);
+  return mismatch(`has writes that the other members have lost: ${what}. ${KEEP_DIR_HINT}`, error);
 }
 
 /** Adds recovery instructions to an error about lost or corrupt data. */
-export function withWayBack(reason: unknown, name: string, members: readonly Member[]): unknown {
-  const error = namedLoss(reason);
+export function withRecoveryHint(reason: unknown, name: string, members: readonly Member[]): unknown {
+  const error = asDataLossError(reason);
   if (!StoreError.is(error, "WAL_CORRUPT") && !StoreError.is(error, "STATE_CORRUPT")) return error;
   const { code, outcome, details } = error;
   const problem = `${error.message}. This member must not run without data that it has acknowledged`;
@@ -284,7 +288,7 @@ export function withWayBack(reason: unknown, name: string, members: readonly Mem
   const alone = `${problem}: restore a snapshot into another directory, and keep this one until then`;
   if (members.length === 1) return new StoreError(code, { message: alone, outcome, details, cause: error });
   const why = members.length > 1 ? problem : `${alone}. If it has other members`;
-  const command = replacing(name, members);
+  const command = replaceCommand(name, members);
   // Replace the member first. Without a quorum that fails, and this directory may be the last copy of the data.
   const message = `${why}: run \`${command}\`. If that succeeds, delete its data directory, then start it as before`;
   return new StoreError(code, { message, outcome, details: { ...details, why, command }, cause: error });

@@ -11,20 +11,20 @@ import { encodeConfState } from "../raft/codec.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Ready } from "../raft/ready.ts";
-import type { Machine, MachineLoader } from "../state-machine/state-machine.ts";
+import type { StateMachine, StateMachineLoader } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import type { Driver } from "./driver.ts";
-import { CONF_KEY, confOf, decodeConf, finishMachine } from "./loading.ts";
-import { SnapshotReception, SnapshotSender } from "./snapshots.ts";
+import { CONF_KEY, confOf, decodeConf, finishStateMachine } from "./loading.ts";
+import { SnapshotAcceptor, SnapshotSender } from "./snapshots.ts";
 
 export interface CatchUpOptions {
   readonly world: World;
   /** Absent if this member does not listen for other members. Then it has no followers. */
   readonly mesh: PeerMesh | undefined;
   /** A snapshot has failed when the other member has sent nothing for this many milliseconds. */
-  readonly stallMs: number;
+  readonly stallTimeoutMs: number;
   readonly raft: Raft;
   readonly driver: Driver;
   readonly state: () => StateBackend;
@@ -37,36 +37,36 @@ export interface CatchUpOptions {
 /** A completely received state, and its state machine. */
 export interface ReceivedState {
   readonly state: StateBackend;
-  readonly machine: Machine;
+  readonly machine: StateMachine;
 }
 
 export class CatchUp {
   readonly #o: CatchUpOptions;
   readonly #sender: SnapshotSender | undefined;
-  readonly #reception: SnapshotReception;
+  readonly #receiver: SnapshotAcceptor;
   /** A received state that is not live yet: the WAL must first have a record that names it. */
   incoming: ReceivedState | undefined;
 
   constructor(options: CatchUpOptions) {
     this.#o = options;
-    const { world, mesh, stallMs, raft, driver, state, applied, isOver } = options;
-    this.#reception = new SnapshotReception(world, stallMs, {
+    const { world, mesh, stallTimeoutMs, raft, driver, state, applied, isOver } = options;
+    this.#receiver = new SnapshotAcceptor(world, stallTimeoutMs, {
       generation: () => state().generation,
       // Accept no other snapshot before the switch to this one is durable.
       installing: () => this.incoming !== undefined,
       applied,
-      contact: (from) => raft.leaderContact(from),
-      arrived: (from, message, received, loader) => this.#arrived(from, message, received, loader),
+      onContact: (from) => raft.leaderContact(from),
+      onReceived: (from, message, received, loader) => this.#onReceived(from, message, received, loader),
     });
     if (mesh === undefined) return;
-    this.#sender = new SnapshotSender(mesh, world.clock, world.log, stallMs, {
+    this.#sender = new SnapshotSender(mesh, world.clock, world.log, stallTimeoutMs, {
       term: () => driver.soft.term,
       snapshot: () => state().snapshot(),
       confOf: async (snapshot) => decodeConf(await snapshot.read(CONF_KEY)),
       done: (to, session, status) => {
         if (isOver()) return;
         raft.snapshotSent(to, session, status);
-        driver.poke();
+        driver.wake();
       },
     });
   }
@@ -91,7 +91,7 @@ export class CatchUp {
   }
 
   accept(from: MemberId, connection: Connection): void {
-    this.#reception.accept(from, connection);
+    this.#receiver.accept(from, connection);
   }
 
   /** Call this when the WAL record for `incoming` is durable. Returns the state that is live from now on. */
@@ -104,12 +104,17 @@ export class CatchUp {
   /** Resolves when an incomplete snapshot is deleted. Idempotent. */
   close(): Promise<void> {
     this.#sender?.close();
-    return this.#reception.close();
+    return this.#receiver.close();
   }
 
-  async #arrived(from: MemberId, message: InstallSnapshot, state: StateBackend, loader: MachineLoader): Promise<void> {
+  async #onReceived(
+    from: MemberId,
+    message: InstallSnapshot,
+    state: StateBackend,
+    loader: StateMachineLoader,
+  ): Promise<void> {
     const { world, raft, driver, isRunning, onFailure } = this.#o;
-    const machine = await finishMachine(loader, state, world.clock);
+    const machine = await finishStateMachine(loader, state, world.clock);
     // A wrong configuration would change who votes, so the two copies must agree (N9).
     if (!equalBytes(encodeConfState(confOf(state)), encodeConfState(message.conf))) {
       throw new StoreError("INVALID_REQUEST", { message: "the snapshot and its header have different configurations" });

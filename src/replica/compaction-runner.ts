@@ -7,7 +7,7 @@ import type { Applier } from "./applier.ts";
 import type { Flusher } from "./flusher.ts";
 
 /** The number of records or keys in one step, as in etcd. */
-const STEP = 1_000;
+const BATCH_LIMIT = 1_000;
 /** The pause after each step, as in etcd. */
 const PAUSE_MS = 10;
 
@@ -33,17 +33,17 @@ export class CompactionRunner {
    * and with false if the member stops first.
    */
   run(): Promise<boolean> {
-    this.#run ??= this.#dropAll();
+    this.#run ??= this.#compactAll();
     return this.#run;
   }
 
-  async #dropAll(): Promise<boolean> {
+  async #compactAll(): Promise<boolean> {
     const { applier, flusher, clock, isRunning, onFailure } = this.#o;
     try {
       for (;;) {
         await new Promise<void>((resolve) => applier.atBoundary(resolve));
         if (!isRunning()) return false;
-        const isDone = applier.machine.compactStep(STEP);
+        const isDone = applier.machine.compactStep(BATCH_LIMIT);
         if (isDone || flusher.isFull) await flusher.flush();
         if (!isRunning()) return false;
         // A paused flusher has flushed nothing, because a snapshot is about to replace the state. Continue with the new

@@ -23,10 +23,10 @@ import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
-import { encodeEntry, GROUP_REQUESTS_MAX, mayShare } from "../state-machine/entry-codec.ts";
+import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
-import { TriedWait } from "./adaptive-delay.ts";
+import { AdaptiveDelay } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
 import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
@@ -35,21 +35,21 @@ import type { Reads } from "./reads.ts";
  * When the connection to the leader closes, a member requests pre-votes this many times. After that, it waits for its
  * election timeout.
  */
-const HINT_ATTEMPTS = 5;
+const EARLY_CAMPAIGN_ATTEMPTS = 5;
 /** How often deadlines are checked. */
-const EXPIRE_MS = 100;
+const DEADLINE_CHECK_MS = 100;
 /** How long the leader delays a new commit index, so that it can be piggybacked on the next entries. */
-const UPDATE_MS = 1;
+const COMMIT_UPDATE_DELAY_MS = 1;
 /** Group commit: after a commit, the leader delays the next batch by this long for each caller. */
-const GATHER_MS = 0.2;
+const BATCH_DELAY_MS = 0.2;
 /** The maximum batch delay. */
-const GATHER_MS_MAX = 10;
+const BATCH_DELAY_MS_MAX = 10;
 /** The batch delay is also at most this many times as long as the last WAL write. */
-const GATHER_WRITES = 3;
+const BATCH_DELAY_WRITES_MAX = 3;
 /** The batch delay ends once this fraction of the callers has sent a command. */
-const MOST = 0.9;
+const BATCH_CALLER_FRACTION = 0.9;
 /** The batch delay also ends once there are this many commands. */
-const MANY = 256;
+const BATCH_COMMANDS_ENOUGH = 256;
 
 export interface DriverOptions {
   readonly raft: Raft;
@@ -70,7 +70,7 @@ export interface DriverOptions {
 }
 
 export interface DriverHost {
-  onSoft(soft: SoftState): void;
+  onSoftState(soft: SoftState): void;
   onSnapshots(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void;
   /** Returns the generation of the received state. The WAL record of the switch to this state holds that number. */
   prepareInstall(meta: SnapshotMeta): Promise<number>;
@@ -83,7 +83,7 @@ export interface DriverHost {
  * A caller that waits for the next WAL write. With `id`, the write also records that this member has seen member `id`
  * with data (bootstrap-check.ts).
  */
-interface Note {
+interface WriteWaiter {
   readonly id: MemberId | undefined;
   done(): void;
   failed(error: unknown): void;
@@ -96,7 +96,7 @@ export class Driver {
   soft: SoftState;
   #ticker: Timer | undefined;
   /** Starts a campaign shortly after the connection to the leader closed. */
-  #hint: Timer | undefined;
+  #campaignTimer: Timer | undefined;
   #lastTickAt: number;
   #scheduled = false;
   /** The message loop is running. It continues until the core has no more work. */
@@ -110,13 +110,13 @@ export class Driver {
   #transferredAt = -Infinity;
   #stopped = false;
   /** Sends the new commit index to the followers, unless it is piggybacked on entries before then. */
-  #update: Timer | undefined;
-  readonly #updateWaits = new TriedWait();
+  #commitUpdateTimer: Timer | undefined;
+  readonly #commitUpdateDelay = new AdaptiveDelay();
   /** Ends the batch delay. */
-  #gathering: Timer | undefined;
-  readonly #gatherings = new TriedWait();
+  #batchTimer: Timer | undefined;
+  readonly #batchDelay = new AdaptiveDelay();
   /** How many commands the last batch delay collected. 0 if it timed out. */
-  #gathered = 0;
+  #lastBatchSize = 0;
   /** How many callers were waiting when entries were last committed. */
   #callers = 0;
   /**
@@ -125,9 +125,9 @@ export class Driver {
    * sockets again.
    */
   #hasCommitted = false;
-  #expiredAt = 0;
+  #deadlinesCheckedAt = 0;
   #outbox: Proposal[] = [];
-  #notes: Note[] = [];
+  #writeWaiters: WriteWaiter[] = [];
   readonly #unreachable = new Set<MemberId>();
   /**
    * Entries that this member proposes share slabs of memory. The log is compacted in order, so whole slabs become free.
@@ -148,18 +148,18 @@ export class Driver {
   start(): void {
     this.#lastTickAt = this.#o.clock.now();
     this.#ticker = this.#o.clock.every(this.#o.tickMs, () => this.#onTimer());
-    this.poke();
+    this.wake();
   }
 
   /** Sends and writes nothing from now on. Does not wait for a write in flight. */
   stop(): void {
     this.#stopped = true;
     this.#ticker?.cancel();
-    this.#hint?.cancel();
-    this.#update?.cancel();
-    this.#gathering?.cancel();
-    for (const note of this.#notes) note.failed(new StoreError("STOPPED"));
-    this.#notes = [];
+    this.#campaignTimer?.cancel();
+    this.#commitUpdateTimer?.cancel();
+    this.#batchTimer?.cancel();
+    for (const waiter of this.#writeWaiters) waiter.failed(new StoreError("STOPPED"));
+    this.#writeWaiters = [];
   }
 
   /**
@@ -167,21 +167,21 @@ export class Driver {
    * iteration, so that events of other connections are batched with it. With `isAlone`, no such event is likely, and
    * the driver runs in a microtask.
    */
-  poke(isAlone: boolean = false): void {
+  wake(isAlone: boolean = false): void {
     if (this.#scheduled || this.#pumping || this.#stopped) return;
     this.#scheduled = true;
-    if (isAlone) void Promise.resolve().then(this.#poked);
-    else this.#o.clock.defer(this.#poked);
+    if (isAlone) void Promise.resolve().then(this.#onWake);
+    else this.#o.clock.defer(this.#onWake);
   }
 
-  readonly #poked = (): void => {
+  readonly #onWake = (): void => {
     this.#scheduled = false;
     this.pump();
   };
 
   propose(proposal: Proposal): void {
     this.#outbox.push(proposal);
-    this.poke(this.#callers <= 1 && this.#hasCommitted);
+    this.wake(this.#callers <= 1 && this.#hasCommitted);
     this.#hasCommitted = false;
   }
 
@@ -197,7 +197,7 @@ export class Driver {
     }
     try {
       this.#o.raft.step(from, message);
-      this.poke(this.#callers <= 1 && (message.kind === "append" || message.kind === "appendResponse"));
+      this.wake(this.#callers <= 1 && (message.kind === "append" || message.kind === "appendResponse"));
     } catch (error) {
       this.#host.onFailure(error);
     }
@@ -217,9 +217,9 @@ export class Driver {
       const { id, conf, votedFor } = raft.status();
       const rank = conf.voters.filter((voter) => voter !== peer).indexOf(id);
       raft.forgetLeader();
-      if (rank >= 0) this.#campaignAfter((1 + rank) * tickMs, HINT_ATTEMPTS, term, votedFor);
+      if (rank >= 0) this.#campaignAfter((1 + rank) * tickMs, EARLY_CAMPAIGN_ATTEMPTS, term, votedFor);
     }
-    this.poke();
+    this.wake();
   }
 
   /**
@@ -228,33 +228,33 @@ export class Driver {
    */
   #campaignAfter(ms: number, attempts: number, term: Term, votedFor: MemberId | undefined): void {
     const { raft, clock, tickMs } = this.#o;
-    this.#hint?.cancel();
-    this.#hint = clock.after(ms, () => {
+    this.#campaignTimer?.cancel();
+    this.#campaignTimer = clock.after(ms, () => {
       const now = raft.status();
       // A higher term, a vote or a leader shows that an election has begun.
       if (this.#stopped || (now.role !== "follower" && now.role !== "preCandidate")) return;
       if (now.term !== term || now.votedFor !== votedFor || now.leader !== undefined) return;
       raft.campaign();
-      this.poke();
+      this.wake();
       if (attempts > 1) this.#campaignAfter(2 * now.conf.voters.length * tickMs, attempts - 1, term, votedFor);
     });
   }
 
   /** Persists that this member has seen member `id` with data. Resolves once that is durable. */
-  noteMember(id: MemberId): Promise<void> {
-    return this.#noted(id);
+  recordSeenMember(id: MemberId): Promise<void> {
+    return this.#awaitWrite(id);
   }
 
   /** Resolves when everything that the core has now is durable. */
   written(): Promise<void> {
-    return this.#noted(undefined);
+    return this.#awaitWrite(undefined);
   }
 
-  #noted(id: MemberId | undefined): Promise<void> {
+  #awaitWrite(id: MemberId | undefined): Promise<void> {
     if (this.#stopped) return Promise.reject(new StoreError("STOPPED"));
     return new Promise((done, failed) => {
-      this.#notes.push({ id, done, failed });
-      this.poke();
+      this.#writeWaiters.push({ id, done, failed });
+      this.wake();
     });
   }
 
@@ -269,7 +269,7 @@ export class Driver {
     this.#pumping = true;
     try {
       for (;;) {
-        if (this.soft.role !== "leader" || (hold !== "appends" && this.#hasGathered())) this.#handOver();
+        if (this.soft.role !== "leader" || (hold !== "appends" && this.#isBatchReady())) this.#proposeBatch();
         const ref = reads.queued.length > 0 ? reads.begin(clock.now()) : undefined;
         if (ref !== undefined) raft.readIndex(ref);
         const ready = raft.takeReady(hold);
@@ -278,13 +278,14 @@ export class Driver {
         mesh?.flush();
         if (!this.#writing) {
           const batch = raft.takePersist();
-          if (batch !== undefined || this.#notes.length > 0) void this.#persist(batch);
+          if (batch !== undefined || this.#writeWaiters.length > 0) void this.#persist(batch);
         }
         if (ready === undefined) break;
-        this.#carryOut(ready);
+        this.#handleReady(ready);
         if (this.#stopped) return;
       }
-      if (hold === "updates" && raft.holdsAppends !== (this.#update !== undefined)) this.#planUpdate();
+      if (hold === "updates" && raft.holdsAppends !== (this.#commitUpdateTimer !== undefined))
+        this.#scheduleCommitUpdate();
     } catch (error) {
       this.#host.onFailure(error);
     } finally {
@@ -298,18 +299,18 @@ export class Driver {
    * next entry comes, and the delay only adds latency. So after a useless delay, the leader sends the next commit
    * indexes without one.
    */
-  #planUpdate(): void {
-    if (this.#update !== undefined) {
-      this.#update.cancel();
-      this.#update = undefined;
-      this.#updateWaits.ended(true);
+  #scheduleCommitUpdate(): void {
+    if (this.#commitUpdateTimer !== undefined) {
+      this.#commitUpdateTimer.cancel();
+      this.#commitUpdateTimer = undefined;
+      this.#commitUpdateDelay.report(true);
       return;
     }
-    const waits = this.#updateWaits.isWorthIt();
+    const waits = this.#commitUpdateDelay.isWorthIt();
     // Even without a delay, the index is sent after the responses to the callers.
-    this.#update = this.#o.clock.after(waits ? UPDATE_MS : 0, () => {
-      this.#update = undefined;
-      if (waits) this.#updateWaits.ended(false);
+    this.#commitUpdateTimer = this.#o.clock.after(waits ? COMMIT_UPDATE_DELAY_MS : 0, () => {
+      this.#commitUpdateTimer = undefined;
+      if (waits) this.#commitUpdateDelay.report(false);
       this.pump("nothing");
     });
   }
@@ -319,48 +320,50 @@ export class Driver {
    * next command. So delay the batch briefly, and pay one fsync for all of them. Without the delay, the callers split
    * into two halves that alternate.
    */
-  #hasGathered(): boolean {
+  #isBatchReady(): boolean {
     const { clock, groupBytes, proposals } = this.#o;
     const waiting = this.#outbox.length;
     if (waiting === 0) return true;
-    const isEnough = waiting >= Math.min(MOST * this.#callers, MANY) || proposals.bytes >= groupBytes;
-    if (this.#gathering !== undefined) {
+    const isEnough =
+      waiting >= Math.min(BATCH_CALLER_FRACTION * this.#callers, BATCH_COMMANDS_ENOUGH) ||
+      proposals.bytes >= groupBytes;
+    if (this.#batchTimer !== undefined) {
       if (!isEnough) return false;
-      this.#gathering.cancel();
-      this.#gathering = undefined;
+      this.#batchTimer.cancel();
+      this.#batchTimer = undefined;
       // If each delay collects more commands than the one before, commands arrive at a steady rate, and a delay gains
       // nothing. So such a delay does not count as useful.
-      if (waiting <= this.#gathered) this.#gatherings.ended(true);
-      this.#gathered = waiting;
+      if (waiting <= this.#lastBatchSize) this.#batchDelay.report(true);
+      this.#lastBatchSize = waiting;
       return true;
     }
-    if (isEnough || !this.#gatherings.isWorthIt()) return true;
-    const ms = Math.min(GATHER_MS * this.#callers, GATHER_MS_MAX, GATHER_WRITES * this.#writeMs);
-    this.#gathering = clock.after(ms, () => {
-      this.#gathering = undefined;
-      this.#gatherings.ended(false);
-      this.#gathered = 0;
+    if (isEnough || !this.#batchDelay.isWorthIt()) return true;
+    const ms = Math.min(BATCH_DELAY_MS * this.#callers, BATCH_DELAY_MS_MAX, BATCH_DELAY_WRITES_MAX * this.#writeMs);
+    this.#batchTimer = clock.after(ms, () => {
+      this.#batchTimer = undefined;
+      this.#batchDelay.report(false);
+      this.#lastBatchSize = 0;
       this.#callers = 0;
       this.pump();
     });
     return false;
   }
 
-  #handOver(): void {
+  #proposeBatch(): void {
     if (this.#outbox.length === 0) return;
     const { raft, proposals } = this.#o;
     const outbox = this.#outbox;
     this.#outbox = [];
-    const leads = this.soft.role === "leader";
+    const isLeader = this.soft.role === "leader";
     // Check with the core itself: it may have stepped down since it last reported its role.
-    const own = outbox.some(({ onlyIn }) => onlyIn !== undefined) ? raft.status() : undefined;
-    const forwardedIn = leads ? undefined : this.soft.term;
+    const own = outbox.some(({ onlyInTerm }) => onlyInTerm !== undefined) ? raft.status() : undefined;
+    const forwardedIn = isLeader ? undefined : this.soft.term;
     const entries: { readonly ref: number; readonly data: Uint8Array }[] = [];
     let group: Proposal[] = [];
     let bytes = 0;
     const close = (): void => {
       if (group.length === 0) return;
-      const { ref } = proposals.handOver(group, forwardedIn);
+      const { ref } = proposals.proposeBatch(group, forwardedIn);
       const data = encodeEntry(
         group.map((proposal) => proposal.data),
         this.#slab,
@@ -371,17 +374,17 @@ export class Driver {
     };
     for (const proposal of outbox) {
       // The deadline of this command has passed. Its caller got the outcome "rejected", so do not propose it.
-      if (!proposals.waits(proposal.envelope)) continue;
-      const { change, data, envelope, onlyIn } = proposal;
-      if (onlyIn !== undefined && (own?.role !== "leader" || own.term !== onlyIn)) {
-        proposals.outOfTerm(proposal);
+      if (!proposals.isPending(proposal.envelope)) continue;
+      const { change, data, envelope, onlyInTerm } = proposal;
+      if (onlyInTerm !== undefined && (own?.role !== "leader" || own.term !== onlyInTerm)) {
+        proposals.rejectWrongTerm(proposal);
         continue;
       }
       if (change !== undefined) {
-        raft.proposeConfChange(proposals.handOver([proposal], forwardedIn).ref, change);
+        raft.proposeConfChange(proposals.proposeBatch([proposal], forwardedIn).ref, change);
         continue;
       }
-      const isAlone = !mayShare(envelope.command, data.length);
+      const isAlone = !canBatch(envelope.command, data.length);
       if (isAlone || group.length === GROUP_REQUESTS_MAX || bytes + data.length > this.#o.groupBytes) close();
       group.push(proposal);
       bytes += data.length;
@@ -391,20 +394,20 @@ export class Driver {
     if (entries.length > 0) raft.propose(entries);
   }
 
-  #carryOut(ready: Ready): void {
+  #handleReady(ready: Ready): void {
     const { proposals, reads, applier, clock } = this.#o;
     if (ready.soft !== undefined) {
       const before = this.soft;
       this.soft = ready.soft;
       if (ready.soft.leader !== undefined && ready.soft.leader !== before.leader) {
         reads.leaderChanged();
-        this.#offerParked();
+        this.#retryParked();
       }
-      this.#host.onSoft(ready.soft);
+      this.#host.onSoftState(ready.soft);
     }
-    for (const { ref, id } of ready.placed) proposals.placed(ref, id);
+    for (const { ref, id } of ready.appended) proposals.appended(ref, id);
     for (const { ref, reason } of ready.dropped) proposals.dropped(ref, reason);
-    for (const { ref } of ready.readsDropped) reads.refused(ref, clock.now());
+    for (const { ref } of ready.readsDropped) reads.dropped(ref, clock.now());
     for (const { ref, index } of ready.reads) reads.confirmed(ref, index, applier.machine.applied.index);
     if (ready.committed.length > 0) {
       this.#callers = proposals.count;
@@ -436,22 +439,22 @@ export class Driver {
   /** The disk loop: one write at a time. */
   async #persist(batch: PersistBatch | undefined): Promise<void> {
     const { raft, wal, log, clock } = this.#o;
-    let notes = this.#notes;
-    this.#notes = [];
+    let waiters = this.#writeWaiters;
+    this.#writeWaiters = [];
     this.#writing = true;
     try {
-      const noteMembers = notes.flatMap(({ id }) => (id === undefined ? [] : [id]));
+      const seenMembers = waiters.flatMap(({ id }) => (id === undefined ? [] : [id]));
       if (batch !== undefined) this.#hardState = batch.hardState;
-      if (batch?.cutFrom !== undefined) log.info({ from: batch.cutFrom }, "cut the end of the log");
+      if (batch?.truncateFrom !== undefined) log.info({ from: batch.truncateFrom }, "cut the end of the log");
       this.#writeStartedAt = clock.now();
       const generation = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
-      const record = batch ?? { hardState: this.#hardState, cutFrom: undefined, entries: [], install: undefined };
-      await wal.append(record, { generation, noteMembers });
+      const record = batch ?? { hardState: this.#hardState, truncateFrom: undefined, entries: [], install: undefined };
+      await wal.append(record, { generation, seenMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
       this.#writeMs = clock.now() - this.#writeStartedAt;
-      for (const note of notes) note.done();
-      notes = [];
+      for (const waiter of waiters) waiter.done();
+      waiters = [];
       if (batch !== undefined) {
         if (batch.install !== undefined) this.#host.installed(batch.install);
         raft.persisted(batch.seq);
@@ -463,7 +466,7 @@ export class Driver {
       // The member stops.
       this.#host.onFailure(error);
     } finally {
-      for (const note of notes) note.failed(new StoreError("STOPPED"));
+      for (const waiter of waiters) waiter.failed(new StoreError("STOPPED"));
     }
   }
 
@@ -488,27 +491,27 @@ export class Driver {
       this.#host.onFailure(error);
       return;
     }
-    this.#watchDisk(now);
+    this.#checkSlowDisk(now);
     // Deadlines are seconds away, so it is enough to check them at some of the ticks.
-    if (now - this.#expiredAt >= EXPIRE_MS) {
-      this.#expiredAt = now;
+    if (now - this.#deadlinesCheckedAt >= DEADLINE_CHECK_MS) {
+      this.#deadlinesCheckedAt = now;
       proposals.expire(now);
       reads.expire(now);
     }
-    if (proposals.parkedCount > 0 && this.soft.leader !== undefined) this.#offerParked();
+    if (proposals.parkedCount > 0 && this.soft.leader !== undefined) this.#retryParked();
     this.pump("updates");
   }
 
-  #offerParked(): void {
+  #retryParked(): void {
     for (const proposal of this.#o.proposals.takeParked()) this.#outbox.push(proposal);
-    if (this.#outbox.length > 0) this.poke();
+    if (this.#outbox.length > 0) this.wake();
   }
 
   /**
    * If a leader's disk stalls, the leader transfers its leadership, because a follower's disk may work (design section
    * 4). An attempt blocks proposals for up to an election timeout, so the leader backs off before the next attempt.
    */
-  #watchDisk(now: number): void {
+  #checkSlowDisk(now: number): void {
     const { raft, electionTimeoutMs, log } = this.#o;
     if (!this.#writing || now - this.#writeStartedAt < electionTimeoutMs) return;
     if (!this.#slowWriteReported) {
@@ -520,7 +523,7 @@ export class Driver {
     const status = raft.status();
     // A transfer is already in progress.
     if (status.leadTransferee !== undefined) return;
-    const best = bestSuccessor(status);
+    const best = bestTransferee(status);
     if (best !== undefined && raft.transferLeader(best)) this.#transferredAt = now;
   }
 }
@@ -529,12 +532,12 @@ export class Driver {
  * The best transferee: the recently active voter with the longest matching log. Members in state `replicate` come
  * first: the others may have lost their connection.
  */
-export function bestSuccessor(status: ReturnType<Raft["status"]>): MemberId | undefined {
+export function bestTransferee(status: ReturnType<Raft["status"]>): MemberId | undefined {
   let best: (typeof status.progress)[number] | undefined;
   for (const peer of status.progress) {
     if (peer.id === status.id || peer.isLearner || !peer.recentActive) continue;
-    const [takes, bestTakes] = [peer.state === "replicate", best?.state === "replicate"];
-    if (best === undefined || (takes === bestTakes ? peer.match > best.match : takes)) best = peer;
+    const [replicates, bestReplicates] = [peer.state === "replicate", best?.state === "replicate"];
+    if (best === undefined || (replicates === bestReplicates ? peer.match > best.match : replicates)) best = peer;
   }
   return best?.id;
 }

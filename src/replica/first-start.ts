@@ -8,12 +8,12 @@
 import { type ErrorDetails, StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
-import { dataLost, type InitialState, joining, placeFor } from "./bootstrap.ts";
+import { dataLost, findSelfIn, type InitialState, joinState } from "./bootstrap.ts";
 import type { Hello } from "./hello.ts";
 
 export type FirstStartStep =
   | { readonly kind: "wait" }
-  /** Request the member list of the running cluster from the member at this address. Then call `told` or `notTold`. */
+  /** Request the member list of the running cluster from the member at this address. Then call `onMemberList` or `onMemberListError`. */
   | { readonly kind: "ask"; readonly url: string }
   /** Start with this state. */
   | { readonly kind: "begin"; readonly initial: InitialState }
@@ -31,12 +31,12 @@ export class FirstStart {
   readonly #missing: Set<MemberId>;
   /** Members that have seen this one with data. */
   readonly #sawData = new Set<MemberId>();
-  /** The request in flight for the member list. `refusal` is its cause, if a member has rejected this one. */
-  #asked: { readonly refusal: StoreError | undefined } | undefined;
+  /** The request in flight for the member list. `rejection` is its cause, if a member has rejected this one. */
+  #pendingRequest: { readonly rejection: StoreError | undefined } | undefined;
   /** A running cluster may know this member by another id. */
-  #isRefused = false;
+  #isRejected = false;
   /** The error with which this member fails, because another one has seen it with data. */
-  #lost: StoreError | undefined;
+  #dataLostError: StoreError | undefined;
 
   constructor(name: string, peerUrl: string | undefined, initial: InitialState) {
     this.#name = name;
@@ -46,7 +46,7 @@ export class FirstStart {
   }
 
   /** The names of the members that have not responded yet. */
-  get waitsFor(): readonly string[] {
+  get waitingFor(): readonly string[] {
     return this.#initial.members.filter(({ id }) => this.#missing.has(id)).map(({ name }) => name);
   }
 
@@ -54,83 +54,85 @@ export class FirstStart {
    * False once a member has reported that it has seen this one with data. So check again right before the member
    * starts: a member that was added later may have reported it at the last moment.
    */
-  get mayBegin(): boolean {
-    return this.#lost === undefined;
+  get mayStart(): boolean {
+    return this.#dataLostError === undefined;
   }
 
   /**
    * The peer's hello lists the members that it has seen with data. That counts only once the connection is up, because
    * a member also sends its hello to a removed member, and then rejects the connection.
    */
-  heard(peer: MemberId, { noted }: Hello): void {
-    if (noted.includes(this.#initial.memberId)) this.#sawData.add(peer);
+  onHello(peer: MemberId, { seenMembers }: Hello): void {
+    if (seenMembers.includes(this.#initial.memberId)) this.#sawData.add(peer);
   }
 
   connected(peer: MemberId): FirstStartStep {
     this.#missing.delete(peer);
     if (this.#sawData.has(peer)) {
-      this.#lost = dataMissed(this.#name, this.#initial, peer);
+      this.#dataLostError = seenWithDataError(this.#name, this.#initial, peer);
       // The cluster may have removed this member and added it again with another id. So request the member list. This
       // member has no address of a peer that it does not know.
       const { peersToCheck } = this.#initial;
-      return this.#ask((peersToCheck.find(({ id }) => id === peer) ?? peersToCheck[0]!).urls[0]!);
+      return this.#requestMembers((peersToCheck.find(({ id }) => id === peer) ?? peersToCheck[0]!).urls[0]!);
     }
-    return this.#missing.size === 0 && this.#lost === undefined ? { kind: "begin", initial: this.#initial } : WAIT;
+    return this.#missing.size === 0 && this.#dataLostError === undefined
+      ? { kind: "begin", initial: this.#initial }
+      : WAIT;
   }
 
   /** The cluster may know this member by another id. */
-  refused(url: string, refusal: StoreError): FirstStartStep {
-    this.#isRefused = true;
-    return this.#ask(url, refusal);
+  onRejected(url: string, rejection: StoreError): FirstStartStep {
+    this.#isRejected = true;
+    return this.#requestMembers(url, rejection);
   }
 
   /** Call this periodically. The cluster may have removed a member whose response is still missing. */
-  remind(): FirstStartStep {
-    const answered = this.#initial.peersToCheck.find(({ id }) => !this.#missing.has(id));
-    return answered?.urls[0] === undefined ? WAIT : this.#ask(answered.urls[0]);
+  recheck(): FirstStartStep {
+    const responded = this.#initial.peersToCheck.find(({ id }) => !this.#missing.has(id));
+    return responded?.urls[0] === undefined ? WAIT : this.#requestMembers(responded.urls[0]);
   }
 
   /**
    * Call this if the operator is sure that this member never had data. Members that do not respond may be lost
    * permanently, and the others may need this one for a quorum.
    */
-  waitNoLonger(): FirstStartStep {
-    const mayBegin = this.mayBegin && !this.#isRefused && this.#asked === undefined;
-    return mayBegin ? { kind: "begin", initial: this.#initial } : this.remind();
+  skipWait(): FirstStartStep {
+    const mayStart = this.mayStart && !this.#isRejected && this.#pendingRequest === undefined;
+    return mayStart ? { kind: "begin", initial: this.#initial } : this.recheck();
   }
 
-  #ask(url: string, refusal?: StoreError): FirstStartStep {
-    if (this.#asked !== undefined) return WAIT;
-    this.#asked = { refusal };
+  #requestMembers(url: string, rejection?: StoreError): FirstStartStep {
+    if (this.#pendingRequest !== undefined) return WAIT;
+    this.#pendingRequest = { rejection };
     return { kind: "ask", url };
   }
 
-  told(clusterId: ClusterId, members: readonly Member[]): FirstStartStep {
-    const { refusal } = this.#asked!;
-    this.#isRefused = false;
+  onMemberList(clusterId: ClusterId, members: readonly Member[]): FirstStartStep {
+    const { rejection: refusal } = this.#pendingRequest!;
+    this.#isRejected = false;
     const self = members.find(({ id }) => id === this.#initial.memberId);
-    if (self !== undefined && this.#lost !== undefined) return this.notTold(this.#lost);
-    const isRemoved = this.#lost !== undefined || refusal?.code === "MEMBER_REMOVED";
+    if (self !== undefined && this.#dataLostError !== undefined) return this.onMemberListError(this.#dataLostError);
+    const isRemoved = this.#dataLostError !== undefined || refusal?.code === "MEMBER_REMOVED";
     try {
-      const { id } = self ?? placeFor(this.#name, this.#peerUrl, members, isRemoved);
-      this.#asked = undefined;
-      const initial = joining({ id, clusterId, members });
+      const { id } = self ?? findSelfIn(this.#name, this.#peerUrl, members, isRemoved);
+      this.#pendingRequest = undefined;
+      const initial = joinState({ id, clusterId, members });
       return isSame(this.#initial, initial) ? WAIT : { kind: "checkAgain", initial };
     } catch (error) {
-      return this.notTold(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
+      return this.onMemberListError(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
     }
   }
 
-  notTold(error: StoreError): FirstStartStep {
-    this.#asked = undefined;
-    // The peer is also waiting, has stopped, or has no leader. Retry after the next rejection or `remind`.
-    const isTemporary = error.status === "UNAVAILABLE" || error.status === "RESOURCE_EXHAUSTED";
-    if (!isTemporary) return { kind: "refuse", error };
-    return this.#lost === undefined ? WAIT : { kind: "refuse", error: this.#lost };
+  onMemberListError(error: StoreError): FirstStartStep {
+    this.#pendingRequest = undefined;
+    // The peer is also waiting, has stopped, or has no leader. Retry after the next rejection or `recheck`.
+    const isRetryable = error.status === "UNAVAILABLE" || error.status === "RESOURCE_EXHAUSTED";
+    if (!isRetryable) return { kind: "refuse", error };
+    return this.#dataLostError === undefined ? WAIT : { kind: "refuse", error: this.#dataLostError };
   }
 }
 
-function dataMissed(name: string, { memberId: id, members }: InitialState, peer: MemberId): StoreError {
+function seenWithDataError(name: string, { memberId: id, members }: InitialState, peer: MemberId): StoreError {
   const reason =
     `member ${name} (${formatId(id)}) has no data, but member ${formatId(peer)} has seen it with data. ` +
     "It may have voted and forgotten, so it must not take part";

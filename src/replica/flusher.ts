@@ -19,11 +19,11 @@ export interface FlusherOptions {
   readonly trailingEntries: number;
   readonly trailingBytes: number;
   /** How many bytes of log are retained for an active follower that lags. */
-  readonly followerBytes: number;
+  readonly followerRetainBytes: number;
   /** How many bytes of log are retained while a snapshot is in flight to a follower. */
-  readonly sessionBytes: number;
+  readonly snapshotRetainBytes: number;
   /** The lowest index of the snapshots in flight. Their followers need the log after it. */
-  readonly sessionIndex: () => LogIndex | undefined;
+  readonly snapshotIndex: () => LogIndex | undefined;
   readonly observe: (seconds: number) => void;
   /** Called after each flush. */
   readonly flushed: () => void;
@@ -36,16 +36,16 @@ export interface FlusherOptions {
 }
 
 /** How long the log is retained for a member that disconnected: enough for a restart. */
-const AWAY_MS = 60_000;
+const DISCONNECTED_RETAIN_MS = 60_000;
 /** How long the log is retained after the member reconnects. By then the member has the missing entries. */
-const BACK_MS = 10_000;
+const RECONNECTED_RETAIN_MS = 10_000;
 /** The limit for changes that are buffered during a flush, as a multiple of `flushBytes`. */
-const GATHERED_FLUSHES = 4;
+const MAX_BUFFERED_FLUSHES = 4;
 /** The limit for the log that is retained for disconnected members, as a multiple of the trailing window. */
-const AWAY_WINDOWS = 4;
+const DISCONNECTED_RETAIN_WINDOWS = 4;
 
 /** A member that disconnected, and where the log began at that time. */
-interface Absence {
+interface DisconnectedPeer {
   readonly base: LogIndex;
   /** Nothing is retained for the member after this time. */
   until: number;
@@ -59,14 +59,14 @@ export class Flusher {
   isPaused: boolean = false;
   #stopped = false;
   /** The log is longer than this member needs, because other members may still need the older entries. */
-  #keepsForOthers = false;
+  #retainsForPeers = false;
   /**
    * For some indexes, how many requests and bytes were applied up to there. From this the flusher knows how much log
    * remains after a compaction.
    */
   #samples: ({ readonly index: number } & Amount)[] = [];
   #total: Amount = { requests: 0, bytes: 0 };
-  readonly #absences = new Map<MemberId, Absence>();
+  readonly #disconnected = new Map<MemberId, DisconnectedPeer>();
 
   constructor(state: StateBackend, options: FlusherOptions) {
     this.#state = state;
@@ -74,7 +74,7 @@ export class Flusher {
   }
 
   start(): void {
-    this.#timer = this.#o.clock.every(this.#o.flushIntervalMs, () => this.#consider());
+    this.#timer = this.#o.clock.every(this.#o.flushIntervalMs, () => this.#maybeFlush());
   }
 
   stop(): void {
@@ -92,7 +92,7 @@ export class Flusher {
     if (last === undefined || isBehind(last, total, { requests: trailingEntries / 16, bytes: trailingBytes / 16 })) {
       this.#samples.push({ index, ...total });
     }
-    if (this.isFull) this.#consider();
+    if (this.isFull) this.#maybeFlush();
   }
 
   /** Enough is buffered for a flush. */
@@ -105,7 +105,7 @@ export class Flusher {
    * Changes that are being flushed do not count, because a single large entry may have made more than the limit.
    */
   get isOverfull(): boolean {
-    return this.#state.bufferedBytes >= GATHERED_FLUSHES * this.#o.flushBytes;
+    return this.#state.bufferedBytes >= MAX_BUFFERED_FLUSHES * this.#o.flushBytes;
   }
 
   /**
@@ -114,15 +114,15 @@ export class Flusher {
    * quorum.
    */
   peerDown(peer: MemberId): void {
-    const until = this.#o.clock.now() + AWAY_MS;
-    const absence = this.#absences.get(peer);
-    if (absence === undefined) this.#absences.set(peer, { base: this.#o.raft.status().base.index, until });
+    const until = this.#o.clock.now() + DISCONNECTED_RETAIN_MS;
+    const absence = this.#disconnected.get(peer);
+    if (absence === undefined) this.#disconnected.set(peer, { base: this.#o.raft.status().base.index, until });
     else absence.until = until;
   }
 
   peerUp(peer: MemberId): void {
-    const absence = this.#absences.get(peer);
-    if (absence !== undefined) absence.until = this.#o.clock.now() + BACK_MS;
+    const absence = this.#disconnected.get(peer);
+    if (absence !== undefined) absence.until = this.#o.clock.now() + RECONNECTED_RETAIN_MS;
   }
 
   /** Resolves when everything that is applied now is durable, or when the flusher is stopped or paused. */
@@ -138,7 +138,7 @@ export class Flusher {
     // too.
     running.then(
       () => {
-        if (this.isFull) this.#consider();
+        if (this.isFull) this.#maybeFlush();
       },
       () => {}, // The caller of `flush` gets the error.
     );
@@ -157,13 +157,13 @@ export class Flusher {
     this.isPaused = false;
   }
 
-  #consider(): void {
+  #maybeFlush(): void {
     if (this.#running !== undefined || this.isPaused || this.#stopped) return;
     if (this.#isDue) {
       this.flush().catch((error) => this.#o.onFailure(error));
       return;
     }
-    if (this.#keepsForOthers) this.#release();
+    if (this.#retainsForPeers) this.#compactLog();
     // Since the last flush, log compaction may have released segments with large values. Remove those that are no
     // longer in use.
     void this.#state.sweep();
@@ -185,12 +185,12 @@ export class Flusher {
     applier.machine.save();
     const startedAt = clock.now();
     await this.#state.flush({ index: at.index, term: at.term });
-    applier.proceed();
+    applier.resume();
     if (this.#stopped) return;
     this.#o.observe((clock.now() - startedAt) / 1000);
     await this.#o.wal.syncTail();
     if (this.#stopped) return;
-    this.#release();
+    this.#compactLog();
     this.#o.flushed();
   }
 
@@ -204,8 +204,8 @@ export class Flusher {
     return found;
   }
 
-  #release(): void {
-    const { raft, wal, trailingEntries, trailingBytes, followerBytes, sessionBytes } = this.#o;
+  #compactLog(): void {
+    const { raft, wal, trailingEntries, trailingBytes, followerRetainBytes, snapshotRetainBytes } = this.#o;
     const status = raft.status();
     const flushed = this.#state.appliedIndex;
     const before = this.#indexBefore(trailingBytes, trailingEntries);
@@ -213,25 +213,25 @@ export class Flusher {
     // request.
     const own = Math.max(flushed - trailingEntries, Math.min(flushed, before));
     let upTo = own;
-    const keepFor = (index: number, most: number): void => {
-      upTo = Math.min(upTo, Math.max(index, Math.min(flushed, this.#indexBefore(most))));
+    const retainFor = (index: number, maxBytes: number): void => {
+      upTo = Math.min(upTo, Math.max(index, Math.min(flushed, this.#indexBefore(maxBytes))));
     };
-    const session = this.#o.sessionIndex();
-    if (session !== undefined) keepFor(session, sessionBytes);
+    const snapshot = this.#o.snapshotIndex();
+    if (snapshot !== undefined) retainFor(snapshot, snapshotRetainBytes);
     for (const peer of status.progress) {
-      if (peer.recentActive && peer.id !== status.id && peer.match > 0) keepFor(peer.match, followerBytes);
+      if (peer.recentActive && peer.id !== status.id && peer.match > 0) retainFor(peer.match, followerRetainBytes);
     }
-    for (const [peer, { base, until }] of this.#absences) {
-      if (until <= this.#o.clock.now()) this.#absences.delete(peer);
-      else keepFor(base, AWAY_WINDOWS * trailingBytes);
+    for (const [peer, { base, until }] of this.#disconnected) {
+      if (until <= this.#o.clock.now()) this.#disconnected.delete(peer);
+      else retainFor(base, DISCONNECTED_RETAIN_WINDOWS * trailingBytes);
     }
-    this.#keepsForOthers = upTo < own;
+    this.#retainsForPeers = upTo < own;
     if (upTo <= status.base.index) return;
     const index = logIndex(upTo);
     const term = raft.termAt(index);
     if (term === undefined) return;
-    raft.release(index);
-    wal.release({ index, term });
+    raft.compact(index);
+    wal.compact({ index, term });
     if (wal.wantsRecord) this.#o.writeRecord();
     const keep = this.#samples.findIndex((sample) => sample.index > upTo);
     this.#samples = keep === -1 ? [] : this.#samples.slice(keep);

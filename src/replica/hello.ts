@@ -13,7 +13,7 @@ export interface Hello {
   /** The sender has a data directory. */
   readonly holdsData: boolean;
   /** Members that the sender has seen with data. */
-  readonly noted: readonly MemberId[];
+  readonly seenMembers: readonly MemberId[];
   /** The id from the log (docs/internals/decisions/0030). `NO_CLUSTER` until the sender has applied the log's first entry. */
   readonly clusterId: ClusterId;
 }
@@ -35,8 +35,8 @@ export function requireSameLog(ours: ClusterId, theirs: ClusterId): void {
  * Whether to record this member as seen with data. Record it before the handshake completes: if the member ever comes
  * back without data, this one then knows that the data was lost.
  */
-export function isNew(noted: ReadonlySet<MemberId>, peer: MemberId, { holdsData }: Hello): boolean {
-  return holdsData && !noted.has(peer);
+export function isNewlySeen(seenMembers: ReadonlySet<MemberId>, peer: MemberId, { holdsData }: Hello): boolean {
+  return holdsData && !seenMembers.has(peer);
 }
 
 /**
@@ -44,7 +44,7 @@ export function isNew(noted: ReadonlySet<MemberId>, peer: MemberId, { holdsData 
  * never run, which shows as an empty name. The cluster may be growing from one member to two, and then has no quorum
  * until the new member runs.
  */
-export function mayTell(members: readonly Member[]): boolean {
+export function mayServeUnconfirmed(members: readonly Member[]): boolean {
   return members.some(({ name }) => name === "");
 }
 
@@ -57,17 +57,17 @@ const VERSION = 3;
 /** The version of the first release. Lower numbers were never published. */
 const FIRST_VERSION = 3;
 const SNAPSHOT_HEADER_VERSION = 2;
-const HELLO_HEAD = 14;
+const HELLO_HEADER_BYTES = 14;
 
 export function encodeHello(hello: Hello): Uint8Array {
-  const bytes = new Uint8Array(HELLO_HEAD + 8 * hello.noted.length);
+  const bytes = new Uint8Array(HELLO_HEADER_BYTES + 8 * hello.seenMembers.length);
   const view = viewOf(bytes);
   bytes[0] = VERSION;
   bytes[1] = hello.holdsData ? 1 : 0;
   view.setBigUint64(2, hello.clusterId);
-  view.setUint32(10, hello.noted.length);
-  hello.noted.forEach((id, i) => {
-    view.setBigUint64(HELLO_HEAD + 8 * i, id);
+  view.setUint32(10, hello.seenMembers.length);
+  hello.seenMembers.forEach((id, i) => {
+    view.setBigUint64(HELLO_HEADER_BYTES + 8 * i, id);
   });
   return bytes;
 }
@@ -78,11 +78,12 @@ export const versionIn = (hello: Uint8Array): number => hello[0]!;
 /** A newer member may append more fields. Throws `RangeError` for malformed bytes. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const view = viewOf(bytes);
-  const end = bytes.length < HELLO_HEAD ? Number.POSITIVE_INFINITY : HELLO_HEAD + 8 * view.getUint32(10);
+  const end =
+    bytes.length < HELLO_HEADER_BYTES ? Number.POSITIVE_INFINITY : HELLO_HEADER_BYTES + 8 * view.getUint32(10);
   if (bytes.length < end || versionIn(bytes) < FIRST_VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
-  const noted: MemberId[] = [];
-  for (let at = HELLO_HEAD; at < end; at += 8) noted.push(memberId(view.getBigUint64(at)));
-  return { holdsData: bytes[1] === 1, noted, clusterId: view.getBigUint64(2) as ClusterId };
+  const seenMembers: MemberId[] = [];
+  for (let at = HELLO_HEADER_BYTES; at < end; at += 8) seenMembers.push(memberId(view.getBigUint64(at)));
+  return { holdsData: bytes[1] === 1, seenMembers, clusterId: view.getBigUint64(2) as ClusterId };
 }
 
 /** The first frame of a snapshot stream. The Raft configuration takes the rest of the frame. */

@@ -5,7 +5,7 @@ import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import { decodeConfState } from "../raft/codec.ts";
 import type { ConfState } from "../raft/membership-types.ts";
-import { type Machine, MachineLoader } from "../state-machine/state-machine.ts";
+import { type StateMachine, StateMachineLoader } from "../state-machine/state-machine.ts";
 import { KEY_SPACE } from "../state-machine/state-store.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 
@@ -13,29 +13,33 @@ import type { StateBackend } from "../storage/state-backend.ts";
 export const CONF_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.conf);
 
 /** This many steps take a few milliseconds. */
-const LOAD_STEPS_PER_TURN = 8_192;
+const LOAD_STEPS_PER_SLICE = 8_192;
 
-export function machineLoader({ random, hashSeed }: Pick<World, "random" | "hashSeed">): MachineLoader {
-  return new MachineLoader(hashSeed?.() ?? random.bytes(8));
+export function stateMachineLoader({ random, hashSeed }: Pick<World, "random" | "hashSeed">): StateMachineLoader {
+  return new StateMachineLoader(hashSeed?.() ?? random.bytes(8));
 }
 
 /** Time-sliced, so that it does not block the event loop. */
-export async function loadMachine(
+export async function loadStateMachine(
   state: StateBackend,
   world: Pick<World, "clock" | "random" | "hashSeed">,
-): Promise<Machine> {
-  const loader = machineLoader(world);
+): Promise<StateMachine> {
+  const loader = stateMachineLoader(world);
   await state.scan((key, value) => loader.record(key, value));
-  return await finishMachine(loader, state, world.clock);
+  return await finishStateMachine(loader, state, world.clock);
 }
 
-/** The rest of `loadMachine`, once `loader` has got all records of the state. */
-export async function finishMachine(loader: MachineLoader, state: StateBackend, clock: Clock): Promise<Machine> {
+/** The rest of `loadStateMachine`, once `loader` has got all records of the state. */
+export async function finishStateMachine(
+  loader: StateMachineLoader,
+  state: StateBackend,
+  clock: Clock,
+): Promise<StateMachine> {
   const budget: Budget = { left: 0 };
   const applied = { index: state.appliedIndex, term: state.appliedTerm };
   const work = loader.finishInSlices({ store: state, applied }, budget);
   for (;;) {
-    const machine = runSlice(work, budget, LOAD_STEPS_PER_TURN);
+    const machine = runSlice(work, budget, LOAD_STEPS_PER_SLICE);
     if (machine !== undefined) return machine;
     await new Promise<void>((resolve) => clock.defer(resolve));
   }

@@ -12,7 +12,7 @@ import type { Entry } from "../raft/entry.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import { membersOf } from "../raft/progress.ts";
 import type { Raft } from "../raft/raft.ts";
-import type { Machine } from "../state-machine/state-machine.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import { parseReachableAddress } from "../transport/address.ts";
 import type { PeerMesh } from "../transport/peers.ts";
@@ -27,7 +27,7 @@ export interface MembershipOptions {
   /** The members that the operator listed at the start. */
   readonly listed: readonly Member[];
   readonly raft: () => Raft;
-  readonly machine: () => Machine;
+  readonly machine: () => StateMachine;
   /** Absent if this member does not listen for other members. */
   readonly mesh: () => PeerMesh | undefined;
   /** Resolves when everything that the Raft core has now is durable. */
@@ -55,7 +55,7 @@ export class Membership {
   }
 
   /** Whether to reject connections from this peer, because it was removed. */
-  refuses(peer: MemberId): boolean {
+  rejects(peer: MemberId): boolean {
     return this.#unwritten === 0 && this.#o.machine().removedMembers.has(peer);
   }
 
@@ -74,7 +74,7 @@ export class Membership {
     written().then(
       () => {
         this.#unwritten -= 1;
-        this.follow();
+        this.updatePeers();
       },
       () => {}, // The member stops.
     );
@@ -87,7 +87,7 @@ export class Membership {
   }
 
   /** Connects to the members that belong to the cluster now. */
-  follow(): void {
+  updatePeers(): void {
     const { self, machine, mesh, onRemoved } = this.#o;
     const connections = mesh();
     if (connections === undefined || this.#unwritten > 0) return;

@@ -1,21 +1,21 @@
 import type { StoreError } from "../base/errors.ts";
 import type { SoftState } from "../raft/ready.ts";
-import type { Applied, Machine } from "../state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../transport/peers.ts";
 
 /** An observer of the replica: a component of the member that reacts to the log and to role changes. */
-export interface Part {
+export interface ReplicaObserver {
   /** The replica is running. */
   start?(): void;
   /** The first entry of a new term was applied. So everything that earlier leaders have committed is applied too. */
-  termApplied?(): void;
-  applied?: ((applied: Applied) => void) | undefined;
+  onTermApplied?(): void;
+  onApplied?: ((applied: Applied) => void) | undefined;
   /** The role, the term or the leader changed. */
-  led?(soft: SoftState): void;
+  onRoleChange?(soft: SoftState): void;
   /** A snapshot has replaced the whole state. */
-  replaced?(machine: Machine): void;
+  onSnapshotInstalled?(machine: StateMachine): void;
   /** The member stops because of `error`. `stop` follows at once. */
-  failed?(error: StoreError): void;
+  onFailure?(error: StoreError): void;
   /** No more proposals, writes or responses from now on. */
   stop?(): void;
   /** Called before the databases close. */

@@ -3,11 +3,11 @@
 import type { OwnedClock } from "../platform/clock.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { encodeConfState } from "../raft/codec.ts";
-import { type Machine, memberRecords } from "../state-machine/state-machine.ts";
+import { memberRecords, type StateMachine } from "../state-machine/state-machine.ts";
 import { createDataDir, type DataDir, openDataDir, probeDataDir } from "../storage/data-dir.ts";
-import { initialStateOf, OTHER_DATA, otherData, requireOwn, withWayBack } from "./bootstrap.ts";
+import { DIVERGED_MARKER, divergedError, initialStateOf, requireOwnDataDir, withRecoveryHint } from "./bootstrap.ts";
 import { checkBootstrap } from "./bootstrap-check.ts";
-import { CONF_KEY, loadMachine } from "./loading.ts";
+import { CONF_KEY, loadStateMachine } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 
 /** A world whose timers are cancelled when the member stops. */
@@ -15,9 +15,9 @@ export interface OwnedWorld extends ReplicaWorld {
   readonly clock: OwnedClock;
 }
 
-export interface Opened {
+export interface OpenedMember {
   readonly dir: DataDir;
-  readonly machine: Machine;
+  readonly machine: StateMachine;
   /** The members that the options list. Only their addresses are used, beside those that the cluster has recorded. */
   readonly listed: readonly Member[];
 }
@@ -26,7 +26,11 @@ export interface Opened {
  * A member without data may first have to wait for the responses of all others. `aborted` cancels the wait. A failure
  * leaves nothing open.
  */
-export async function openMember(world: OwnedWorld, options: ReplicaOptions, aborted: Promise<void>): Promise<Opened> {
+export async function openMember(
+  world: OwnedWorld,
+  options: ReplicaOptions,
+  aborted: Promise<void>,
+): Promise<OpenedMember> {
   const { disk, checksum, log, clock, segmentBytes } = world;
   const { name, bootstrap, advertisePeerUrl, listenPeerUrl } = options;
   const peerUrl = advertisePeerUrl ?? listenPeerUrl;
@@ -34,7 +38,7 @@ export async function openMember(world: OwnedWorld, options: ReplicaOptions, abo
   // Lock the disk first: if several processes start at once, only one may create the directory.
   const lock = await disk.lock();
   try {
-    if (await disk.exists(OTHER_DATA)) throw otherData();
+    if (await disk.exists(DIVERGED_MARKER)) throw divergedError();
     if ((await probeDataDir(disk)) === "empty") {
       const { memberId, clusterId, conf, base, members } = await checkBootstrap(world, options, peerUrl, aborted);
       await createDataDir(disk, {
@@ -50,17 +54,17 @@ export async function openMember(world: OwnedWorld, options: ReplicaOptions, abo
     throw error;
   }
   const dir = await openDataDir(disk, { lock, checksum, log, clock, segmentBytes }).catch((error: unknown) => {
-    throw withWayBack(error, name, listed);
+    throw withRecoveryHint(error, name, listed);
   });
   try {
-    const machine = await loadMachine(dir.state, world);
+    const machine = await loadStateMachine(dir.state, world);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };
     // A joining member has no records to check until it has got its first snapshot.
-    if (applied > 0) requireOwn(world, options, dir.identity, recorded);
+    if (applied > 0) requireOwnDataDir(world, options, dir.identity, recorded);
     return { dir, machine, listed };
   } catch (error) {
     await dir.close().catch(() => {});
-    throw withWayBack(error, name, listed);
+    throw withRecoveryHint(error, name, listed);
   }
 }

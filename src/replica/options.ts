@@ -1,9 +1,9 @@
 import type { ClusterId, MemberId } from "../base/ids.ts";
-import { aboveZero, count, type Fields, listOf, object, oneOf, positive, type Shape, text } from "../base/validate.ts";
+import { aboveZero, count, type Fields, listOf, object, oneOf, positive, type Schema, text } from "../base/validate.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { Network } from "../transport/network.ts";
-import type { ApplierTurns } from "./applier.ts";
+import type { ApplierPacing } from "./applier.ts";
 
 /** An initial member of a new cluster. All members must get the same member list. */
 export interface StaticMember {
@@ -115,7 +115,7 @@ export const REPLICA_FIELDS: Fields<Omit<ReplicaOptions, "name" | "bootstrap">> 
   membershipTransition: oneOf({ auto: true, joint: true }),
 };
 
-export const STATIC_MEMBERS: Shape<readonly StaticMember[]> = listOf(
+export const STATIC_MEMBERS: Schema<readonly StaticMember[]> = listOf(
   object<StaticMember>({ name: text, peerUrl: text, clientUrl: text }, "name", "peerUrl"),
 );
 
@@ -125,7 +125,7 @@ export interface ReplicaWorld extends World {
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */
-  readonly turns?: ApplierTurns | undefined;
+  readonly applierPacing?: ApplierPacing | undefined;
 }
 
 /** The cluster token if the options have none. */

@@ -32,12 +32,12 @@ export class PeerVersions {
     this.#waitUntil = options.clock.now() + options.electionTimeoutMs;
   }
 
-  heard(peer: MemberId, version: number): void {
+  record(peer: MemberId, version: number): void {
     this.#versions.set(peer, version);
   }
 
   /** Whether all members read this version. Undefined if that is not known yet: call `settle` and check again. */
-  allRead(version: number): boolean | undefined {
+  allSupport(version: number): boolean | undefined {
     let isKnown = true;
     for (const { id } of this.#o.replica.machine.members()) {
       const theirs = id === this.#o.self ? version : this.#versions.get(id);
@@ -47,12 +47,12 @@ export class PeerVersions {
     return isKnown ? true : undefined;
   }
 
-  /** Waits until `allRead` is defined: for a leader, and at most until an election timeout after the start. */
+  /** Waits until `allSupport` is defined: for a leader, and at most until an election timeout after the start. */
   async settle(version: number, deadline: number): Promise<void> {
     const { clock, replica } = this.#o;
     // Without a leader, this member may be in a network partition, and all the others may be older.
     await replica.linearizable(deadline);
-    while (this.allRead(version) === undefined) {
+    while (this.allSupport(version) === undefined) {
       if (clock.now() >= this.#waitUntil) this.#isSettled = true;
       else if (clock.now() >= deadline) throw new StoreError("TIMEOUT");
       else await sleep(clock, POLL_MS);

@@ -6,7 +6,7 @@ import type { LeaseId, LogIndex } from "../base/ids.ts";
 import type { Entry } from "../raft/entry.ts";
 import { revokedLease } from "../state-machine/entry-codec.ts";
 
-export class Revokes {
+export class PendingRevokes {
   readonly #committedAt: (index: LogIndex) => Entry | undefined;
   /** The entry that revokes each lease, in log order. */
   readonly #entries = new Map<LeaseId, LogIndex>();
@@ -21,7 +21,7 @@ export class Revokes {
    * True if an entry after `applied` and up to `index` revokes the lease. Also true if this member cannot read all
    * these entries.
    */
-  mayEnd(lease: LeaseId, applied: LogIndex, index: LogIndex): boolean {
+  mayRevoke(lease: LeaseId, applied: LogIndex, index: LogIndex): boolean {
     for (const [revoked, at] of this.#entries) {
       if (at > applied) break;
       this.#entries.delete(revoked);
@@ -31,7 +31,7 @@ export class Revokes {
       const at = (this.#seen + 1) as LogIndex;
       const entry = this.#committedAt(at);
       if (entry === undefined) return true;
-      // A revoke is never batched with other requests (`mayShare`).
+      // A revoke is never batched with other requests (`canBatch`).
       const revoked = entry.kind === "normal" ? revokedLease(entry.data) : undefined;
       if (revoked === undefined) continue;
       this.#entries.delete(revoked);

@@ -35,26 +35,26 @@ export interface Proposal {
   readonly change: ConfChange | undefined;
   readonly deadline: number;
   /** Only the leader of this term may propose the command. The command is never forwarded. */
-  readonly onlyIn: Term | undefined;
+  readonly onlyInTerm: Term | undefined;
   readonly caller: Waiter<Applied>;
   /** The result or the error, once the proposal is settled. */
-  end: Applied | StoreError | undefined;
+  settlement: Applied | StoreError | undefined;
   /**
    * Undefined while the Raft core does not have the proposal. If the caller gives up then, the command is never
    * applied.
    */
-  group: Group | undefined;
+  group: ProposalGroup | undefined;
 }
 
 /** A batch of proposals that the Raft core got as one entry. A proposal that is retried gets a new group. */
-export interface Group {
+export interface ProposalGroup {
   /** The id by which the Raft core reports on this group. */
   readonly ref: number;
   readonly proposals: readonly Proposal[];
   /** The term in which the group was forwarded to the leader. Undefined if this member is the leader. */
-  readonly forwardedIn: Term | undefined;
+  readonly forwardedInTerm: Term | undefined;
   /** The index and term of the group's entry, if this member is the leader and has appended it. */
-  placed: EntryId | undefined;
+  appended: EntryId | undefined;
   /** Callers that still wait. */
   waiting: number;
 }
@@ -62,12 +62,12 @@ export interface Group {
 export class Proposals {
   readonly #byRef = new NumberMap<Proposal>();
   /** Groups that the Raft core may still drop. */
-  readonly #groups = new NumberMap<Group>();
-  readonly #byIndex = new NumberMap<Group>();
+  readonly #groups = new NumberMap<ProposalGroup>();
+  readonly #byIndex = new NumberMap<ProposalGroup>();
   /** Proposals that were dropped for a temporary reason, such as a missing leader. They are retried. */
   #parked: Proposal[] = [];
   /** Proposals that are settled, but whose callers are not notified yet. */
-  #ended: Proposal[] = [];
+  #settled: Proposal[] = [];
   bytes: number = 0;
   nextRef: number;
   #nextGroup: number;
@@ -86,7 +86,7 @@ export class Proposals {
     { data, envelope }: Sealed,
     deadline: number,
     caller: Waiter<Applied>,
-    more: { readonly change?: ConfChange | undefined; readonly onlyIn?: Term | undefined } = {},
+    more: { readonly change?: ConfChange | undefined; readonly onlyInTerm?: Term | undefined } = {},
   ): Proposal {
     const { ref } = envelope;
     const proposal: Proposal = {
@@ -95,9 +95,9 @@ export class Proposals {
       envelope,
       change: more.change,
       deadline,
-      onlyIn: more.onlyIn,
+      onlyInTerm: more.onlyInTerm,
       caller,
-      end: undefined,
+      settlement: undefined,
       group: undefined,
     };
     this.#byRef.set(ref, proposal);
@@ -106,28 +106,34 @@ export class Proposals {
   }
 
   /** Call this before the Raft core gets the proposals, because the core may drop them at once. */
-  handOver(proposals: readonly Proposal[], forwardedIn: Term | undefined): Group {
-    const group = { ref: this.#nextGroup++, proposals, forwardedIn, placed: undefined, waiting: proposals.length };
+  proposeBatch(proposals: readonly Proposal[], forwardedInTerm: Term | undefined): ProposalGroup {
+    const group = {
+      ref: this.#nextGroup++,
+      proposals,
+      forwardedInTerm,
+      appended: undefined,
+      waiting: proposals.length,
+    };
     this.#groups.set(group.ref, group);
     for (const proposal of proposals) proposal.group = group;
     return group;
   }
 
-  placed(ref: number, id: EntryId): void {
+  appended(ref: number, id: EntryId): void {
     const group = this.#groups.get(ref);
     if (group === undefined) return;
     this.#groups.delete(ref);
-    group.placed = id;
+    group.appended = id;
     this.#byIndex.set(id.index, group);
   }
 
   /** The envelopes of an entry that this member proposed itself, so that they need not be decoded again. */
   readonly decoded = (index: LogIndex, term: Term): readonly Envelope[] | undefined => {
     const group = this.#byIndex.get(index);
-    return group?.placed?.term === term ? group.proposals.map(({ envelope }) => envelope) : undefined;
+    return group?.appended?.term === term ? group.proposals.map(({ envelope }) => envelope) : undefined;
   };
 
-  readonly waits = ({ ref, proposer, incarnation }: Envelope): boolean => {
+  readonly isPending = ({ ref, proposer, incarnation }: Envelope): boolean => {
     const own = this.#byRef.get(ref)?.envelope;
     return own !== undefined && own.proposer === proposer && own.incarnation === incarnation;
   };
@@ -173,19 +179,19 @@ export class Proposals {
   }
 
   applied(applied: Applied): void {
-    const placed = this.#byIndex.get(applied.index);
-    if (placed !== undefined) {
+    const appended = this.#byIndex.get(applied.index);
+    if (appended !== undefined) {
       this.#byIndex.delete(applied.index);
       // An entry of another term was committed at the group's index, so the group is lost (U4).
-      if (placed.placed?.term !== applied.term) {
-        for (const lost of placed.proposals) {
+      if (appended.appended?.term !== applied.term) {
+        for (const lost of appended.proposals) {
           if (this.#byRef.get(lost.ref) !== undefined)
             this.#reject(lost, new StoreError("LEADER_CHANGED", { outcome: "rejected" }));
         }
       }
     }
     const { envelope } = applied;
-    if (envelope !== undefined && this.waits(envelope)) this.#settle(this.#byRef.get(envelope.ref)!, applied);
+    if (envelope !== undefined && this.isPending(envelope)) this.#settle(this.#byRef.get(envelope.ref)!, applied);
   }
 
   /**
@@ -197,14 +203,14 @@ export class Proposals {
     for (const proposal of this.#all()) {
       const { group } = proposal;
       if (group === undefined) continue;
-      const { placed, forwardedIn } = group;
+      const { appended: placed, forwardedInTerm: forwardedIn } = group;
       if (placed !== undefined && placed.term < term) {
         this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "rejected" }));
       } else if (placed === undefined && forwardedIn !== undefined && forwardedIn < term) {
         this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
       }
     }
-    for (const at of this.#byIndex.keys()) if (this.#byIndex.get(at)!.placed!.term < term) this.#byIndex.delete(at);
+    for (const at of this.#byIndex.keys()) if (this.#byIndex.get(at)!.appended!.term < term) this.#byIndex.delete(at);
   }
 
   /**
@@ -215,7 +221,7 @@ export class Proposals {
     for (const proposal of this.#all()) {
       const { group } = proposal;
       if (group === undefined) continue;
-      const { placed, forwardedIn } = group;
+      const { appended: placed, forwardedInTerm: forwardedIn } = group;
       if (placed === undefined ? forwardedIn === undefined : placed.index > index) continue;
       this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
     }
@@ -224,7 +230,7 @@ export class Proposals {
   }
 
   /** The command may be proposed only by the leader of one term, and this member does not lead that term. */
-  outOfTerm(proposal: Proposal): void {
+  rejectWrongTerm(proposal: Proposal): void {
     if (this.#byRef.get(proposal.ref) !== undefined) this.#reject(proposal, new StoreError("NOT_LEADER"));
   }
 
@@ -243,7 +249,7 @@ export class Proposals {
     if (this.#parked.length > 0) this.#parked = this.#parked.filter(({ ref }) => this.#byRef.get(ref) !== undefined);
   }
 
-  endAll(code: ErrorCode, cause: unknown): void {
+  failAll(code: ErrorCode, cause: unknown): void {
     for (const proposal of this.#all()) {
       this.#reject(
         proposal,
@@ -268,21 +274,21 @@ export class Proposals {
   }
 
   /** Notifies the callers together in a microtask, because messages and WAL writes are more urgent. */
-  #settle(proposal: Proposal, end: Applied | StoreError): void {
+  #settle(proposal: Proposal, settlement: Applied | StoreError): void {
     this.#byRef.delete(proposal.ref);
     this.bytes -= proposal.data.length;
     const { group } = proposal;
     // If the leader accepts a forwarded group, the Raft core reports nothing about it. So forget the group here.
     if (group !== undefined && --group.waiting === 0) this.#groups.delete(group.ref);
-    proposal.end = end;
-    if (this.#ended.length === 0) void Promise.resolve().then(() => this.#tell());
-    this.#ended.push(proposal);
+    proposal.settlement = settlement;
+    if (this.#settled.length === 0) void Promise.resolve().then(() => this.#notifyCallers());
+    this.#settled.push(proposal);
   }
 
-  #tell(): void {
-    const ended = this.#ended;
-    this.#ended = [];
-    for (const { caller, end } of ended) {
+  #notifyCallers(): void {
+    const settled = this.#settled;
+    this.#settled = [];
+    for (const { caller, settlement: end } of settled) {
       if (end instanceof StoreError) caller.reject(end);
       else caller.resolve(end!);
     }

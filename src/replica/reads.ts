@@ -18,7 +18,7 @@ interface WaitingRead {
 
 interface Round {
   readonly waiters: WaitingRead[];
-  readonly askedAt: number;
+  readonly requestedAt: number;
 }
 
 /** The maximum number of waiting reads. Further ones are rejected. */
@@ -36,7 +36,7 @@ export class Reads {
   /** The number of waiting reads. */
   count: number = 0;
   /** When the last round was dropped. The next round waits for a new leader, or for `RETRY_MS`. */
-  #refusedAt: number | undefined;
+  #droppedAt: number | undefined;
 
   /** Each start of the member has its own refs, so that a response from before the start cannot confirm a new read. */
   constructor(incarnation: number) {
@@ -60,11 +60,11 @@ export class Reads {
    * now.
    */
   begin(now: number): number | undefined {
-    if (this.queued.length === 0 || (this.#refusedAt !== undefined && now - this.#refusedAt < RETRY_MS))
+    if (this.queued.length === 0 || (this.#droppedAt !== undefined && now - this.#droppedAt < RETRY_MS))
       return undefined;
-    this.#refusedAt = undefined;
+    this.#droppedAt = undefined;
     const ref = this.#nextRef++;
-    this.#rounds.set(ref, { waiters: this.queued, askedAt: now });
+    this.#rounds.set(ref, { waiters: this.queued, requestedAt: now });
     this.queued = [];
     return ref;
   }
@@ -84,17 +84,17 @@ export class Reads {
     this.#confirmed.push({ index, waiters });
   }
 
-  refused(ref: number, now: number): void {
+  dropped(ref: number, now: number): void {
     const round = this.#rounds.get(ref);
     if (round === undefined) return;
     this.#rounds.delete(ref);
-    this.#refusedAt = now;
+    this.#droppedAt = now;
     this.queued = this.queued.concat(round.waiters);
   }
 
   /** A leader is known: begin a new round at once. */
   leaderChanged(): void {
-    this.#refusedAt = undefined;
+    this.#droppedAt = undefined;
     for (const [ref, round] of this.#rounds) {
       this.#rounds.delete(ref);
       this.queued = this.queued.concat(round.waiters);
@@ -122,8 +122,8 @@ export class Reads {
     for (const [ref, round] of [...this.#rounds]) {
       const waiters = round.waiters.filter(alive);
       this.#rounds.delete(ref);
-      if (now - round.askedAt >= RETRY_MS) this.queued = this.queued.concat(waiters);
-      else if (waiters.length > 0) this.#rounds.set(ref, { waiters, askedAt: round.askedAt });
+      if (now - round.requestedAt >= RETRY_MS) this.queued = this.queued.concat(waiters);
+      else if (waiters.length > 0) this.#rounds.set(ref, { waiters, requestedAt: round.requestedAt });
     }
     this.#confirmed = this.#confirmed
       .map(({ index, waiters }) => ({ index, waiters: waiters.filter(alive) }))
@@ -131,7 +131,7 @@ export class Reads {
   }
 
   /** The member stops. */
-  endAll(cause: unknown): void {
+  failAll(cause: unknown): void {
     const all = [this.queued];
     for (const round of this.#rounds.values()) all.push(round.waiters);
     for (const { waiters } of this.#confirmed) all.push(waiters);

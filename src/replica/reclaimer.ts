@@ -7,11 +7,11 @@ import { isWasteful } from "../storage/reclaim.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 
 /** After this many dropped bytes, a run begins without a measurement of the database. */
-const MANY_BYTES = 32 << 20;
+const RECLAIM_THRESHOLD_BYTES = 32 << 20;
 /** Backoff: if a run did not help enough, the next measurements are ignored: at most this many, for some minutes. */
 const IGNORED_MAX = 64;
 
-export class SpaceKeeper {
+export class SpaceReclaimer {
   readonly #state: () => StateBackend;
   readonly #log: Logger;
   #running: Promise<boolean> | undefined;
@@ -31,7 +31,7 @@ export class SpaceKeeper {
   }
 
   flushed(): void {
-    if (this.#state().droppedBytes >= MANY_BYTES) void this.#reclaim();
+    if (this.#state().droppedBytes >= RECLAIM_THRESHOLD_BYTES) void this.#reclaim();
   }
 
   measured(diskBytes: number): void {

@@ -16,10 +16,10 @@ import { isVoter } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 
 /** How often the removed member logs what it waits for. */
-const REMIND_MS = 60_000;
-const DELETE = "its directory can be deleted";
+const LOG_INTERVAL_MS = 60_000;
+const DELETE_HINT = "its directory can be deleted";
 
-export interface DepartureOptions {
+export interface RemovalOptions {
   readonly self: MemberId;
   readonly name: string;
   readonly clock: Clock;
@@ -27,30 +27,30 @@ export interface DepartureOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly conf: () => ConfState;
-  readonly leads: () => boolean;
+  readonly isLeader: () => boolean;
   readonly isRunning: () => boolean;
-  readonly end: (error: StoreError) => void;
+  readonly stop: (error: StoreError) => void;
 }
 
-export class Departure {
-  readonly #o: DepartureOptions;
+export class Removal {
+  readonly #o: RemovalOptions;
   /**
    * How this member learned of its removal. "applied": it applied the change from its log. "informed": another member
    * reported it. Then the others know of the removal, and this member can shut down.
    */
   #removed: "no" | "applied" | "informed" = "no";
   /** Reject all callers: this member is removed, and runs only because the others need it, or shuts down soon. */
-  waits: boolean = false;
-  #remindsAt = 0;
+  rejectsCallers: boolean = false;
+  #nextLogAt = 0;
 
-  constructor(options: DepartureOptions) {
+  constructor(options: RemovalOptions) {
     this.#o = options;
   }
 
   /** The error for callers while this member waits. `/readyz` shows its text. */
-  refusal(): StoreError {
+  rejection(): StoreError {
     const isInformed = this.#removed === "informed";
-    return this.#removedError(isInformed ? DELETE : `it stays until ${this.#whatFor()}: leave it running`);
+    return this.#removedError(isInformed ? DELETE_HINT : `it stays until ${this.#waitReason()}: leave it running`);
   }
 
   /**
@@ -61,31 +61,31 @@ export class Departure {
     const before = this.#removed;
     if (before !== "informed") this.#removed = by;
     // This member never gets the entry of its removal, so its data may be weeks old.
-    if (before === "no" && by === "informed") this.waits = true;
-    if (before === "no") this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#leave());
+    if (before === "no" && by === "informed") this.rejectsCallers = true;
+    if (before === "no") this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#maybeStop());
   }
 
-  #leave(): void {
-    const { self, clock, log, heartbeatIntervalMs, conf, leads, isRunning, end } = this.#o;
+  #maybeStop(): void {
+    const { self, clock, log, heartbeatIntervalMs, conf, isLeader: leads, isRunning, stop: end } = this.#o;
     if (!isRunning()) return;
     const { voters } = conf();
-    const isNeeded = isVoter(conf(), self) || leads() || voters.length < 2;
-    if (this.#removed === "informed" || !isNeeded) {
-      end(this.#removedError(DELETE));
+    const isNeededByWal = isVoter(conf(), self) || leads() || voters.length < 2;
+    if (this.#removed === "informed" || !isNeededByWal) {
+      end(this.#removedError(DELETE_HINT));
       return;
     }
-    this.waits = true;
-    if (clock.now() >= this.#remindsAt) {
+    this.rejectsCallers = true;
+    if (clock.now() >= this.#nextLogAt) {
       log.warn(
         { voters: voters.map(formatId) },
-        `removed; stays until ${this.#whatFor()} (docs/reference/guarantees.md)`,
+        `removed; stays until ${this.#waitReason()} (docs/reference/guarantees.md)`,
       );
-      this.#remindsAt = clock.now() + REMIND_MS;
+      this.#nextLogAt = clock.now() + LOG_INTERVAL_MS;
     }
-    clock.after(heartbeatIntervalMs, () => this.#leave());
+    clock.after(heartbeatIntervalMs, () => this.#maybeStop());
   }
 
-  #whatFor(): string {
+  #waitReason(): string {
     const { self, conf } = this.#o;
     const { voters } = conf();
     if (isVoter(conf(), self)) return "the change that removed it is complete, which needs its vote";
@@ -93,10 +93,10 @@ export class Departure {
     return "a quorum of the others knows of it";
   }
 
-  #removedError(whatNow: string): StoreError {
+  #removedError(advice: string): StoreError {
     const { name, self } = this.#o;
     return new StoreError("MEMBER_REMOVED", {
-      message: `quorate: member ${name} (${formatId(self)}) was removed from the cluster; ${whatNow}`,
+      message: `quorate: member ${name} (${formatId(self)}) was removed from the cluster; ${advice}`,
     });
   }
 }

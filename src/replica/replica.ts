@@ -1,6 +1,6 @@
 /**
  * The replica: the replicated log of one member. Callers propose commands, wait until a read is linearizable, and read
- * the state machine. The other components of the member observe the log (`Part`), and get events in the order of their
+ * the state machine. The other components of the member observe the log (`ReplicaObserver`), and get events in the order of their
  * list.
  */
 
@@ -23,7 +23,7 @@ import {
 import { Slab } from "../base/slab.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { OperationId } from "../protocol/channel.ts";
-import { THE_MEMBER } from "../protocol/identity.ts";
+import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Result, ResultOf } from "../protocol/responses.ts";
@@ -32,48 +32,48 @@ import { Raft, type RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
 import { encodeEnvelope, GROUP_BYTES_MAX, sealEnvelope } from "../state-machine/entry-codec.ts";
-import type { Applied, Machine } from "../state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 import type { DataDir } from "../storage/data-dir.ts";
 import { installingSnapshot, type StateBackend, type StateSnapshot } from "../storage/state-backend.ts";
 import { PeerMesh, type PeerMeshOptions } from "../transport/peers.ts";
 import { Applier, type ApplierHost } from "./applier.ts";
-import { OTHER_DATA, otherData, randomId, withWayBack } from "./bootstrap.ts";
-import { tellMembers } from "./bootstrap-check.ts";
+import { DIVERGED_MARKER, divergedError, randomId, withRecoveryHint } from "./bootstrap.ts";
+import { serveMemberList } from "./bootstrap-check.ts";
 import { CatchUp } from "./catch-up.ts";
 import { CompactionRunner } from "./compaction-runner.ts";
-import { bestSuccessor, Driver, type DriverHost } from "./driver.ts";
+import { bestTransferee, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { decodeHello, encodeHello, isNew, requireSameLog, versionIn } from "./hello.ts";
+import { decodeHello, encodeHello, isNewlySeen, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
-import type { Part, ReplicaMetrics, Timings } from "./observer.ts";
+import type { ReplicaMetrics, ReplicaObserver, Timings } from "./observer.ts";
 import { type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
 import { PEER_CALL, PeerCalls } from "./peer-rpc.ts";
 import { PeerVersions } from "./peer-versions.ts";
-import { Revokes } from "./pending-revokes.ts";
+import { PendingRevokes } from "./pending-revokes.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
-import { SpaceKeeper } from "./reclaimer.ts";
-import { Departure } from "./removal.ts";
+import { SpaceReclaimer } from "./reclaimer.ts";
+import { Removal } from "./removal.ts";
 import { SecondClusterGuard } from "./second-cluster.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
-const MEASURED_EVERY = 4;
+const LATENCY_SAMPLE_INTERVAL = 4;
 
 export interface ProposeOptions {
   /** Builds the configuration change that carries the command as its context. */
   readonly change?: ((data: Uint8Array) => ConfChange) | undefined;
   /** Propose only if this member is the leader of this term. Otherwise reject with `NOT_LEADER`. */
-  readonly onlyIn?: Term | undefined;
+  readonly onlyInTerm?: Term | undefined;
   readonly operation?: OperationId | undefined;
   /** The command as bytes, if a client has sent it in this form. */
   readonly encoded?: Uint8Array | undefined;
 }
 
 export interface SubmitOptions extends ProposeOptions {
-  /** The user whose permissions apply: a user's number, `NOBODY` or `THE_MEMBER`. */
+  /** The user whose permissions apply: a user's number, `NOBODY` or `SYSTEM_USER`. */
   readonly user: number;
 }
 
@@ -99,11 +99,11 @@ export class Replica {
   readonly #timings: Timings;
   readonly #dir: DataDir;
   /** Members that this member has seen with data. */
-  readonly #noted: Set<MemberId>;
+  readonly #seenMembers: Set<MemberId>;
   readonly #raft: Raft;
   readonly #proposals: Proposals;
   readonly #reads: Reads;
-  readonly #revokes = new Revokes((index) => this.#raft.committedAt(index));
+  readonly #revokes = new PendingRevokes((index) => this.#raft.committedAt(index));
   readonly #applier: Applier;
   readonly #mesh: PeerMesh | undefined;
   readonly #driver: Driver;
@@ -111,19 +111,19 @@ export class Replica {
   readonly #catchUp: CatchUp;
   readonly #calls: PeerCalls;
   readonly #membership: Membership;
-  readonly #departure: Departure;
+  readonly #removal: Removal;
   readonly #compaction: CompactionRunner;
-  readonly #space: SpaceKeeper;
+  readonly #space: SpaceReclaimer;
   readonly #secondCluster: SecondClusterGuard;
   /** Memory for commands that are proposed and not applied yet. */
   readonly #slab = new Slab();
   #state: StateBackend;
   #lastAppliedTerm: Term;
-  #parts: readonly Part[] = [];
+  #observers: readonly ReplicaObserver[] = [];
   #serve!: Serve;
   #phase: "running" | "closing" | "ended" = "running";
-  #end!: (error: StoreError | undefined) => void;
-  readonly #begun = deferred<void>();
+  #resolveStopped!: (error: StoreError | undefined) => void;
+  readonly #bootstrapped = deferred<void>();
   /** Where the other members reach this one. Undefined if it does not listen. */
   peerUrl: string | undefined;
 
@@ -143,7 +143,7 @@ export class Replica {
     options: CheckedReplicaOptions,
     timings: Timings,
     dir: DataDir,
-    machine: Machine,
+    machine: StateMachine,
     listed: readonly Member[],
   ) {
     const { memberId, clusterId, incarnation } = dir.identity;
@@ -152,14 +152,14 @@ export class Replica {
     this.peerClusterId = clusterId;
     this.incarnation = incarnation;
     this.stopped = new Promise((resolve) => {
-      this.#end = resolve;
+      this.#resolveStopped = resolve;
     });
     this.#world = world;
     this.#options = options;
     this.#timings = timings;
     this.#dir = dir;
     this.#state = dir.state;
-    this.#noted = new Set(dir.recovered.noted);
+    this.#seenMembers = new Set(dir.recovered.seenMembers);
     this.#lastAppliedTerm = machine.applied.term;
     dir.wal.onFsync = timings.walFsync;
 
@@ -176,10 +176,10 @@ export class Replica {
       machine: () => this.machine,
       mesh: () => this.#mesh,
       written: () => this.#driver.written(),
-      onRemoved: () => this.#departure.removed("applied"),
+      onRemoved: () => this.#removal.removed("applied"),
     });
-    this.#raft = this.#core(electionTicks, machine.applied.index);
-    this.#applier = new Applier(machine, world.clock, this.#applierHost(), world.turns);
+    this.#raft = this.#makeRaft(electionTicks, machine.applied.index);
+    this.#applier = new Applier(machine, world.clock, this.#applierHost(), world.applierPacing);
     this.#mesh = listenPeerUrl === undefined ? undefined : new PeerMesh(this.#meshOptions(listenPeerUrl));
     const core = { ...on, raft: this.#raft, wal: dir.wal, applier: this.#applier, mesh: this.#mesh };
     this.#driver = new Driver(
@@ -199,32 +199,32 @@ export class Replica {
       ...core,
       world,
       driver: this.#driver,
-      stallMs: 10 * electionTimeoutMs,
+      stallTimeoutMs: 10 * electionTimeoutMs,
       state: () => this.#state,
       applied: () => this.machine.applied.index,
-      isOver: () => this.isOver,
+      isOver: () => this.isStopped,
     });
     this.#calls = this.#makeCalls();
     this.peerVersions = new PeerVersions({ ...on, replica: this });
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
-    this.#space = new SpaceKeeper(() => this.#state, world.log);
+    this.#space = new SpaceReclaimer(() => this.#state, world.log);
     this.#secondCluster = new SecondClusterGuard({ ...on, replica: this });
-    this.#departure = new Departure({
+    this.#removal = new Removal({
       ...on,
       conf: () => this.conf,
-      leads: () => this.soft.role === "leader",
-      end: onFailure,
+      isLeader: () => this.soft.role === "leader",
+      stop: onFailure,
     });
   }
 
   /** A snapshot replaces this object, so do not keep it across iterations of the event loop. */
-  get machine(): Machine {
+  get machine(): StateMachine {
     return this.#applier.machine;
   }
 
   /** Resolves when this member knows that the cluster is bootstrapped. Undefined if it already knows. */
-  get begun(): Promise<void> | undefined {
-    return this.machine.clusterId === NO_CLUSTER ? this.#begun.promise : undefined;
+  get bootstrapped(): Promise<void> | undefined {
+    return this.machine.clusterId === NO_CLUSTER ? this.#bootstrapped.promise : undefined;
   }
 
   get soft(): SoftState {
@@ -246,7 +246,7 @@ export class Replica {
   }
 
   /** The member has failed, was killed, or is closed. */
-  get isOver(): boolean {
+  get isStopped(): boolean {
     return this.#phase === "ended";
   }
 
@@ -300,7 +300,7 @@ export class Replica {
    */
   requireRunning(evenIfRemoved: boolean = false): void {
     if (this.#phase !== "running") throw new StoreError("STOPPED");
-    if (this.#departure.waits && !evenIfRemoved) throw this.#departure.refusal();
+    if (this.#removal.rejectsCallers && !evenIfRemoved) throw this.#removal.rejection();
   }
 
   /**
@@ -309,7 +309,7 @@ export class Replica {
    * still be applied.
    */
   propose(command: Command, deadline: number, options: ProposeOptions & Partial<SubmitOptions> = {}): Promise<Applied> {
-    const own = { user: THE_MEMBER, ...options };
+    const own = { user: SYSTEM_USER, ...options };
     return new Promise((resolve, reject) => this.submit(command, deadline, { resolve, reject }, own));
   }
 
@@ -318,7 +318,7 @@ export class Replica {
     command: Command,
     deadline: number,
     caller: Waiter<Applied>,
-    { operation, change, onlyIn, encoded, user }: SubmitOptions,
+    { operation, change, onlyInTerm, encoded, user }: SubmitOptions,
   ): void {
     const { maxRequestBytes, maxPendingProposals, maxPendingBytes } = this.#options;
     // etcd's order: check the backlog before the size.
@@ -339,9 +339,9 @@ export class Replica {
     if (this.#proposals.count >= maxPendingProposals || this.#proposals.bytes + data.length > maxPendingBytes) {
       throw new StoreError("TOO_MANY_REQUESTS");
     }
-    const isMeasured = envelope.ref % MEASURED_EVERY === 0;
+    const isMeasured = envelope.ref % LATENCY_SAMPLE_INTERVAL === 0;
     const waiter = isMeasured ? new TimedWaiter(caller, this.#world.clock, this.#timings) : caller;
-    this.#driver.propose(this.#proposals.add(sealed, deadline, waiter, { change: change?.(data), onlyIn }));
+    this.#driver.propose(this.#proposals.add(sealed, deadline, waiter, { change: change?.(data), onlyInTerm }));
   }
 
   /** Proposes a membership change. Unlike `propose`, this also rejects if the state machine rejects the change. */
@@ -368,10 +368,10 @@ export class Replica {
    * lease.
    */
   linearizable(deadline: number, lease?: LeaseId): Promise<void> {
-    const mayEnd = (one: LeaseId, index: LogIndex): boolean =>
-      this.#revokes.mayEnd(one, this.machine.applied.index, index);
-    const waiting = this.#reads.wait(deadline, lease === undefined ? undefined : (index) => !mayEnd(lease, index));
-    this.#driver.poke();
+    const mayRevoke = (one: LeaseId, index: LogIndex): boolean =>
+      this.#revokes.mayRevoke(one, this.machine.applied.index, index);
+    const waiting = this.#reads.wait(deadline, lease === undefined ? undefined : (index) => !mayRevoke(lease, index));
+    this.#driver.wake();
     return waiting;
   }
 
@@ -383,7 +383,7 @@ export class Replica {
   }
 
   /** Sends a request to another member. See `PeerCalls.call` for the errors. */
-  ask<Q extends Request>(member: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
+  callPeer<Q extends Request>(member: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
     return this.#calls.call(member, request, deadline);
   }
 
@@ -394,9 +394,9 @@ export class Replica {
 
   /** Starts a leadership transfer. Returns false if this member is not the leader, or if `to` is not a voter. */
   transferLeader(to: MemberId): boolean {
-    const isBegun = this.#raft.transferLeader(to);
-    if (isBegun) this.#driver.poke();
-    return isBegun;
+    const isStarted = this.#raft.transferLeader(to);
+    if (isStarted) this.#driver.wake();
+    return isStarted;
   }
 
   /** Removes compacted revisions. Resolves with false if the member stops before all are gone. */
@@ -444,8 +444,8 @@ export class Replica {
   }
 
   /** `serve` handles the requests of other members. */
-  async start(parts: readonly Part[], serve: Serve): Promise<void> {
-    this.#parts = parts;
+  async start(observers: readonly ReplicaObserver[], serve: Serve): Promise<void> {
+    this.#observers = observers;
     this.#serve = serve;
     if (this.#mesh !== undefined) {
       const listening = await this.#mesh.listen();
@@ -453,14 +453,14 @@ export class Replica {
     }
     this.#driver.start();
     this.#flusher.start();
-    for (const part of parts) part.start?.();
-    this.#membership.follow();
+    for (const observer of observers) observer.start?.();
+    this.#membership.updatePeers();
     const { voters } = this.conf;
     if (voters.length === 1 && voters[0] === this.id) {
       this.#raft.campaign();
-      this.#driver.poke();
+      this.#driver.wake();
       // Wait, so that the first caller already gets the cluster id. A single member bootstraps in milliseconds.
-      await Promise.race([this.begun, this.stopped]);
+      await Promise.race([this.bootstrapped, this.stopped]);
       if (this.#mesh !== undefined && this.isRunning) await this.#secondCluster.listenIfStoppedBefore();
     }
     if (this.machine.compactionPending) void this.#compaction.run();
@@ -474,71 +474,71 @@ export class Replica {
     if (this.soft.role !== "leader") return;
     const status = this.#raft.status();
     const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
-    const best = bestSuccessor({ ...status, progress });
+    const best = bestTransferee({ ...status, progress });
     if (best === undefined || !this.transferLeader(best)) return;
-    await this.#until(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
+    await this.#waitUntil(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
   }
 
   /** Accepts no new requests. Resolves when all requests in flight have a response, or after an election timeout. */
   async drain(): Promise<void> {
     this.#phase = "closing";
     const isIdle = (): boolean => this.#proposals.count === 0 && this.#reads.count === 0;
-    await this.#until(isIdle, this.#options.electionTimeoutMs);
+    await this.#waitUntil(isIdle, this.#options.electionTimeoutMs);
   }
 
   /** Rejects the callers that still wait, flushes, and closes. */
   async close(): Promise<void> {
     const stopped = new StoreError("STOPPED");
-    this.#proposals.endAll("STOPPED", stopped);
-    this.#reads.endAll(stopped);
+    this.#proposals.failAll("STOPPED", stopped);
+    this.#reads.failAll(stopped);
     await this.#flusher.flush().catch((error) => this.#world.log.warn({ error: String(error) }, "last flush failed"));
-    if (this.isOver) return;
+    if (this.isStopped) return;
     this.#halt();
-    await this.#release();
-    if (this.isOver) return;
+    await this.#closeResources();
+    if (this.isStopped) return;
     this.#phase = "ended";
-    this.#end(undefined);
+    this.#resolveStopped(undefined);
   }
 
   /** For the simulator: stops at once, like a killed process. */
   kill(): void {
-    if (this.isOver) return;
+    if (this.isStopped) return;
     this.#phase = "ended";
     this.#halt();
     this.#world.clock.end();
-    this.#end(undefined);
+    this.#resolveStopped(undefined);
   }
 
   /**
    * Stops the member because its keys have diverged from those of a quorum. It does not start again with this data
    * directory.
    */
-  async outvoted(): Promise<void> {
-    await this.#world.disk.makeDirectory(OTHER_DATA).catch(() => {});
-    this.fail(otherData());
+  async failDiverged(): Promise<void> {
+    await this.#world.disk.makeDirectory(DIVERGED_MARKER).catch(() => {});
+    this.fail(divergedError());
   }
 
   /** A failed write or a violated invariant stops the member, never the embedding process. */
   fail(reason: unknown): void {
-    if (this.isOver) return;
+    if (this.isStopped) return;
     this.#phase = "ended";
-    const cause = withWayBack(reason, this.#options.name, this.machine.members());
-    const error = nameOf(cause);
+    const cause = withRecoveryHint(reason, this.#options.name, this.machine.members());
+    const error = toStoreError(cause);
     this.#world.log.error(
       { code: error.code, error: error.message, stack: isError(cause) ? cause.stack : undefined },
       "the member stops",
     );
-    for (const part of this.#parts) part.failed?.(error);
+    for (const observer of this.#observers) observer.onFailure?.(error);
     this.#halt();
-    this.#proposals.endAll(error.code, error);
-    this.#reads.endAll(error);
-    void this.#release().then(() => this.#end(error));
+    this.#proposals.failAll(error.code, error);
+    this.#reads.failAll(error);
+    void this.#closeResources().then(() => this.#resolveStopped(error));
   }
 
   #halt(): void {
     this.#driver.stop();
-    for (const part of this.#parts) part.stop?.();
-    this.#calls.endAll();
+    for (const observer of this.#observers) observer.stop?.();
+    this.#calls.failAll();
     this.#flusher.stop();
     this.#space.stop();
     this.#applier.stop();
@@ -546,13 +546,13 @@ export class Replica {
   }
 
   /** Continues even if closing one component fails. */
-  async #release(): Promise<void> {
+  async #closeResources(): Promise<void> {
     // `#dir` closes the state that it was opened with. If a snapshot has replaced that state, the new one must be
     // closed here.
     const states = [this.#state, this.#catchUp.incoming?.state].filter((state) => state !== this.#dir.state);
-    const parts = this.#parts.map((part) => part.close?.());
+    const observers = this.#observers.map((observer) => observer.close?.());
     const ends = [
-      ...(await Promise.allSettled([...parts, this.#mesh?.close(), this.#catchUp.close()])),
+      ...(await Promise.allSettled([...observers, this.#mesh?.close(), this.#catchUp.close()])),
       ...(await Promise.allSettled(states.map((state) => state?.close()))),
       // Releases the lock on the data directory, so it comes last.
       ...(await Promise.allSettled([this.#dir.close()])),
@@ -563,9 +563,9 @@ export class Replica {
     this.#world.clock.end();
   }
 
-  async #until(done: () => boolean, mostMs: number): Promise<void> {
+  async #waitUntil(done: () => boolean, timeoutMs: number): Promise<void> {
     const { clock } = this.#world;
-    const deadline = clock.now() + mostMs;
+    const deadline = clock.now() + timeoutMs;
     await new Promise<void>((resolve) => {
       const timer = clock.every(5, () => {
         if (!done() && clock.now() < deadline) return;
@@ -575,16 +575,16 @@ export class Replica {
     });
   }
 
-  #led(soft: SoftState): void {
+  #onRoleChange(soft: SoftState): void {
     const { role, term, leader } = soft;
     this.#world.log.info({ role, term, leader: leader === undefined ? undefined : formatId(leader) }, "role");
-    for (const part of this.#parts) part.led?.(soft);
+    for (const observer of this.#observers) observer.onRoleChange?.(soft);
     // Calls to the old leader fail now, and their callers retry. So the observers had to learn of the new leader first.
     this.#calls.leaderChanged(leader);
   }
 
   /** The WAL record of a received snapshot is durable. Switches to the snapshot's state at once. */
-  #replaced(index: LogIndex): void {
+  #onSnapshotInstalled(index: LogIndex): void {
     const { state, machine } = this.#catchUp.take();
     const { disk, log } = this.#world;
     const old = this.#state;
@@ -594,13 +594,13 @@ export class Replica {
     this.#applier.replace(machine);
     // Notify the observers of the new state before the waiting callers get their responses, because these callers may
     // read at once.
-    for (const part of this.#parts) part.replaced?.(machine);
+    for (const observer of this.#observers) observer.onSnapshotInstalled?.(machine);
     this.#flusher.resume(state);
     this.#proposals.replaced(index, machine.applied.term);
     this.#reads.applied(machine.applied.index);
     this.#lastAppliedTerm = machine.applied.term;
-    if (this.begun === undefined) this.#begun.resolve();
-    this.#membership.follow();
+    if (this.bootstrapped === undefined) this.#bootstrapped.resolve();
+    this.#membership.updatePeers();
     // The member that sent the state may have been in the middle of a compaction.
     if (machine.compactionPending) void this.#compaction.run();
     log.info({ index }, "installed a snapshot");
@@ -615,7 +615,7 @@ export class Replica {
     return { clusterId, memberId, revision: revision(0), raftTerm: this.machine.applied.term };
   }
 
-  #core(electionTicks: number, applied: LogIndex): Raft {
+  #makeRaft(electionTicks: number, applied: LogIndex): Raft {
     const { heartbeatIntervalMs, tickMs } = this.#options;
     const { hardState, base, entries } = this.#dir.recovered;
     const { random } = this.#world;
@@ -633,7 +633,7 @@ export class Replica {
         applyBytesMax: 16 << 20,
         pendingReadsMax: 10_000,
         electionTimeout: () => electionTicks + Math.floor(random.next() * electionTicks),
-        openingData: () => (this.machine.clusterId === NO_CLUSTER ? this.#beginning() : EMPTY),
+        firstEntryData: () => (this.machine.clusterId === NO_CLUSTER ? this.#bootstrapEntryData() : EMPTY),
       },
       {
         // The WAL may not have recorded the last commit index yet, but everything that was applied is committed (W8).
@@ -650,13 +650,13 @@ export class Replica {
    * The data of the log's first entry, which bootstraps the cluster. Another leader may have written one too: the first
    * that is committed wins.
    */
-  #beginning(): Uint8Array {
-    const founders = this.machine.members();
+  #bootstrapEntryData(): Uint8Array {
+    const initialMembers = this.machine.members();
     // A single founder has no other list to agree with.
-    const members = founders.length > 1 ? founders : undefined;
+    const members = initialMembers.length > 1 ? initialMembers : undefined;
     return encodeEnvelope({
       ...{ proposer: this.id, incarnation: this.incarnation, ref: 0 },
-      ...{ clientId: 0, sequence: 0, lowestUnacknowledged: 0, user: THE_MEMBER },
+      ...{ clientId: 0, sequence: 0, lowestUnacknowledged: 0, user: SYSTEM_USER },
       command: { kind: "clusterBegin", id: clusterId(randomId(this.#world.random)), members },
     });
   }
@@ -664,34 +664,34 @@ export class Replica {
   #applierHost(): ApplierHost {
     return {
       decoded: this.#proposals.decoded,
-      wanted: this.#proposals.waits,
+      isAwaited: this.#proposals.isPending,
       isFull: () => this.#flusher.isOverfull,
       // The order matters.
       onApplied: (applied, entry, change) => {
         // First the Raft core: from here on, it must count votes by the new configuration.
         if (entry.kind === "confChange") this.#membership.applied(entry, change);
-        else if (applied.envelope?.command.kind === "clusterBegin") this.#membership.follow();
+        else if (applied.envelope?.command.kind === "clusterBegin") this.#membership.updatePeers();
         // Then the caller that waits for this request.
         this.#proposals.applied(applied);
         // Then the callers whose entries a newer term has overwritten.
         const isNewTerm = applied.isLast && entry.term > this.#lastAppliedTerm;
         if (isNewTerm) {
-          if (this.begun === undefined) this.#begun.resolve();
+          if (this.bootstrapped === undefined) this.#bootstrapped.resolve();
           this.#lastAppliedTerm = entry.term;
           this.#proposals.newTermApplied(entry.term);
         }
         // The observers may react with new proposals, so they come after all waiting callers.
-        if (isNewTerm) for (const part of this.#parts) part.termApplied?.();
-        for (const part of this.#parts) part.applied?.(applied);
+        if (isNewTerm) for (const observer of this.#observers) observer.onTermApplied?.();
+        for (const observer of this.#observers) observer.onApplied?.(applied);
         // Only now may a flush begin, because it must include the observers' writes.
         if (applied.isLast) this.#flusher.entryApplied(entry.index, applied.position + 1, entry.data.length + 24);
         // No caller waits for this, so it comes last.
         if (applied.envelope?.command.kind === "compact" && applied.outcome.ok) void this.#compaction.run();
       },
-      onTurn: (index) => {
+      onIterationEnd: (index) => {
         this.#raft.applied(index);
         this.#reads.applied(index);
-        this.#driver.poke();
+        this.#driver.wake();
       },
       onFailure: (error) => this.fail(error),
     };
@@ -699,13 +699,13 @@ export class Replica {
 
   #driverHost(): DriverHost {
     return {
-      onSoft: (soft) => this.#led(soft),
+      onSoftState: (soft) => this.#onRoleChange(soft),
       onSnapshots: (send, abort) => this.#catchUp.send(send, abort),
       prepareInstall: async () => {
         await this.#flusher.pause();
         return this.#catchUp.incoming!.state.generation;
       },
-      installed: ({ index }) => this.#replaced(index),
+      installed: ({ index }) => this.#onSnapshotInstalled(index),
       onFailure: (error) => this.fail(error),
     };
   }
@@ -734,9 +734,9 @@ export class Replica {
       wal: this.#dir.wal,
       clock: this.#world.clock,
       applier: this.#applier,
-      followerBytes: 64 << 20,
-      sessionBytes: 256 << 20,
-      sessionIndex: () => this.#catchUp.lowestIndex,
+      followerRetainBytes: 64 << 20,
+      snapshotRetainBytes: 256 << 20,
+      snapshotIndex: () => this.#catchUp.lowestIndex,
       observe: this.#timings.stateFlush,
       flushed: () => this.#space.flushed(),
       writeRecord: () => void this.#driver.written().catch(() => {}), // The member stops.
@@ -756,14 +756,15 @@ export class Replica {
       allowedOrigins,
       secret,
       maxFrameBytes: 64 << 20,
-      hello: () => encodeHello({ holdsData: true, noted: [...this.#noted], clusterId: this.machine.clusterId }),
+      hello: () =>
+        encodeHello({ holdsData: true, seenMembers: [...this.#seenMembers], clusterId: this.machine.clusterId }),
       onHello: async (peer, bytes) => {
         const hello = decodeHello(bytes);
         requireSameLog(this.machine.clusterId, hello.clusterId);
-        this.peerVersions.heard(peer, versionIn(bytes));
-        if (!isNew(this.#noted, peer, hello)) return;
-        await this.#driver.noteMember(peer);
-        this.#noted.add(peer);
+        this.peerVersions.record(peer, versionIn(bytes));
+        if (!isNewlySeen(this.#seenMembers, peer, hello)) return;
+        await this.#driver.recordSeenMember(peer);
+        this.#seenMembers.add(peer);
       },
       onMessage: (from, message) => {
         if (message[0] === PEER_CALL) this.#calls.onMessage(from, message.slice());
@@ -781,8 +782,8 @@ export class Replica {
       },
       onRoundTrip: (peer, ms) => this.#timings.peerRoundTrip(peer, ms / 1000),
       onStream: (from, connection) => this.#catchUp.accept(from, connection),
-      onQuestion: (connection) =>
-        void tellMembers(connection, {
+      onQuery: (connection) =>
+        void serveMemberList(connection, {
           clock,
           linearizable,
           header: () => this.#header(),
@@ -793,8 +794,8 @@ export class Replica {
         onProven: (peer) => this.#secondCluster.dialled(peer),
       },
       onUnknown: (peer) => this.#secondCluster.dialled(peer),
-      isRemoved: (peer) => this.#membership.refuses(peer),
-      onRemoved: () => this.#departure.removed("informed"),
+      isRemoved: (peer) => this.#membership.rejects(peer),
+      onRemoved: () => this.#removal.removed("informed"),
     };
   }
 }
@@ -804,13 +805,13 @@ class TimedWaiter implements Waiter<Applied> {
   readonly #caller: Waiter<Applied>;
   readonly #clock: Clock;
   readonly #timings: Timings;
-  readonly #begunAt: number;
+  readonly #startedAt: number;
 
   constructor(caller: Waiter<Applied>, clock: Clock, timings: Timings) {
     this.#caller = caller;
     this.#clock = clock;
     this.#timings = timings;
-    this.#begunAt = clock.now();
+    this.#startedAt = clock.now();
   }
 
   resolve(applied: Applied): void {
@@ -824,12 +825,12 @@ class TimedWaiter implements Waiter<Applied> {
   }
 
   #observe(): void {
-    this.#timings.write((this.#clock.now() - this.#begunAt) / 1_000);
+    this.#timings.write((this.#clock.now() - this.#startedAt) / 1_000);
   }
 }
 
 /** Converts a failure into the error that the member's owner sees. */
-function nameOf(cause: unknown): StoreError {
+function toStoreError(cause: unknown): StoreError {
   if (StoreError.is(cause)) return cause;
   const why = messageOf(cause);
   const message = `quorate: ${cause instanceof InvariantError ? "an invariant was broken: " : ""}${why}`;

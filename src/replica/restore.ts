@@ -6,7 +6,7 @@
 import { badConfig, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
 import type { World } from "../platform/world.ts";
-import { NOBODY } from "../protocol/identity.ts";
+import { ANONYMOUS } from "../protocol/identity.ts";
 import { encodeConfState } from "../raft/codec.ts";
 import {
   CLUSTER_KEY,
@@ -15,7 +15,7 @@ import {
   encodeLease,
   encodeMeta,
   META_KEY as MACHINE_KEY,
-  type MachineMeta,
+  type StateMachineMeta,
 } from "../state-machine/records.ts";
 import { StateHash } from "../state-machine/state-hash.ts";
 import { memberRecords } from "../state-machine/state-machine.ts";
@@ -111,7 +111,7 @@ export async function restoreDataDir(
       base: initial.base,
       // The other members also start with the restored keys, so record that they have data. If one of them comes back
       // without data, it must not count as new.
-      noted: initial.conf.voters.filter((id) => id !== initial.memberId),
+      seenMembers: initial.conf.voters.filter((id) => id !== initial.memberId),
       records: recordsOf(world, source(), snapshot, bumpRevision, options.withoutUsers === true),
       seed: [...memberRecords(initial.members), [CONF_KEY, encodeConfState(initial.conf)]],
       checksum,
@@ -127,7 +127,7 @@ export async function restoreDataDir(
 }
 
 /** A new ext4 file system has this directory, which only root may delete. */
-const OF_NEW_VOLUME = "lost+found";
+const LOST_AND_FOUND = "lost+found";
 
 /** Throws `DATA_DIR_NOT_EMPTY` if the directory has more than the leftovers of an interrupted attempt. */
 export async function requireEmpty({ disk }: Pick<World, "disk">): Promise<void> {
@@ -135,7 +135,7 @@ export async function requireEmpty({ disk }: Pick<World, "disk">): Promise<void>
   const isPresent = (await probeDataDir(disk)) === "present";
   const first = isPresent
     ? "a member"
-    : (await disk.list("")).find((name) => !left.includes(name) && name !== OF_NEW_VOLUME);
+    : (await disk.list("")).find((name) => !left.includes(name) && name !== LOST_AND_FOUND);
   if (first === undefined) return;
   throw new StoreError("DATA_DIR_NOT_EMPTY", {
     message: `quorate: the data directory is not empty (it has ${first}): restore into a new one`,
@@ -151,21 +151,21 @@ async function* recordsOf(
   withoutUsers: boolean,
 ): AsyncGenerator<StateRecord, void, undefined> {
   const reading = readSnapshotFile(source, checksum);
-  let meta: MachineMeta | undefined;
+  let meta: StateMachineMeta | undefined;
   try {
     for (;;) {
       const next = await reading.next();
       if (next.done === true) {
         // The file is read twice, so it may have changed in between. The new data is not in place yet, so an error does
         // no harm.
-        if (next.value.hash !== expected.hash || next.value.revision !== expected.revision) throw changed();
+        if (next.value.hash !== expected.hash || next.value.revision !== expected.revision) throw snapshotChanged();
         break;
       }
       for (const [key, stored] of next.value) {
         const payload = openRecord(key, stored, checksum)!;
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
         else if (key[0] !== KEY_SPACE.machine || key[1] !== CLUSTER_KEY[1]) {
-          const kept = keptOf(key, payload, withoutUsers);
+          const kept = restoredPayload(key, payload, withoutUsers);
           if (kept !== undefined) yield [key, kept];
         }
       }
@@ -189,14 +189,14 @@ async function* recordsOf(
   yield [MACHINE_KEY, encodeMeta({ revision, compactRevision, hashA: hash.a, hashB: hash.b })];
 }
 
-function changed(): StoreError {
+function snapshotChanged(): StoreError {
   return new StoreError("SNAPSHOT_CORRUPT", {
     message: "quorate: the snapshot cannot be used: it was changed while it was being read",
   });
 }
 
 /** Returns what the new cluster keeps of a record: undefined if the record concerns only the old cluster. */
-function keptOf(key: Uint8Array, payload: Uint8Array, withoutUsers: boolean): Uint8Array | undefined {
+function restoredPayload(key: Uint8Array, payload: Uint8Array, withoutUsers: boolean): Uint8Array | undefined {
   switch (key[0]) {
     case KEY_SPACE.revision:
     case KEY_SPACE.machine:
@@ -208,7 +208,7 @@ function keptOf(key: Uint8Array, payload: Uint8Array, withoutUsers: boolean): Ui
       const { grantedTtl, owner } = decodeLease(key, payload);
       // With `withoutUsers`, a new user will get the number of an old one. So remove the owner, or the lease would
       // belong to the new user.
-      return encodeLease({ grantedTtl, remainingTtl: grantedTtl, owner: withoutUsers ? NOBODY : owner });
+      return encodeLease({ grantedTtl, remainingTtl: grantedTtl, owner: withoutUsers ? ANONYMOUS : owner });
     }
     case KEY_SPACE.member:
     case KEY_SPACE.conf:

@@ -10,11 +10,11 @@ import { type Clock, sleep } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import type { SoftState } from "../raft/ready.ts";
-import type { Machine } from "../state-machine/state-machine.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
 import type { Peer } from "../transport/handshake.ts";
 
 /** The name of a marker directory in the data directory. It exists if the member has stopped for this reason. */
-const MARK = "second-cluster";
+const MARKER = "second-cluster";
 /** Long enough for a peer to dial each of two addresses. */
 const LISTEN_MS = 10_000;
 
@@ -26,7 +26,7 @@ export interface SecondClusterOptions {
   readonly replica: {
     readonly id: MemberId;
     readonly soft: SoftState;
-    readonly machine: Machine;
+    readonly machine: StateMachine;
     readonly isRunning: boolean;
     readonly stopped: Promise<unknown>;
     fail(reason: unknown): void;
@@ -59,7 +59,7 @@ export class SecondClusterGuard {
     if (this.#isStopping || !replica.isRunning) return;
     this.#isStopping = true;
     const stop = (): void => replica.fail(secondCluster(name, id));
-    disk.makeDirectory(MARK).then(stop, stop);
+    disk.makeDirectory(MARKER).then(stop, stop);
   }
 
   /**
@@ -68,11 +68,11 @@ export class SecondClusterGuard {
    */
   async listenIfStoppedBefore(): Promise<void> {
     const { clock, disk, log, replica } = this.#o;
-    if (!(await disk.exists(MARK))) return;
+    if (!(await disk.exists(MARKER))) return;
     log.warn({ waitMs: LISTEN_MS }, "another cluster has dialled this member before: waiting whether it does so again");
     await Promise.race([sleep(clock, LISTEN_MS), replica.stopped]);
     if (this.#isStopping) await replica.stopped;
-    else if (replica.isRunning) await disk.remove(MARK);
+    else if (replica.isRunning) await disk.remove(MARKER);
   }
 }
 

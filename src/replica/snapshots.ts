@@ -6,19 +6,19 @@
 
 import { isError, StoreError } from "../base/errors.ts";
 import { formatId, type LogIndex, type MemberId, type Term } from "../base/ids.ts";
-import { type Clock, patience, type Timer } from "../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { World } from "../platform/world.ts";
 import { isMember } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
-import type { MachineLoader } from "../state-machine/state-machine.ts";
+import type { StateMachineLoader } from "../state-machine/state-machine.ts";
 import { SnapshotReceiver } from "../storage/snapshot-stream.ts";
 import type { StateBackend, StateSnapshot } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import { decodeSnapshotHeader, encodeSnapshotHeader } from "./hello.ts";
-import { machineLoader } from "./loading.ts";
+import { stateMachineLoader } from "./loading.ts";
 
 /** The maximum number of 64 KiB chunks in flight, so that the receiver has the next one while it writes. */
 const WINDOW = 32;
@@ -28,9 +28,9 @@ const DONE = Uint8Array.of(0);
 /** The receiver's keep-alive while it still works on a frame. */
 const WORKING = Uint8Array.of(1);
 /**
- * A busy receiver sends `WORKING` this many times in `stallMs`. The sender times out after `stallMs` without a frame.
+ * A busy receiver sends `WORKING` this many times in `stallTimeoutMs`. The sender times out after `stallTimeoutMs` without a frame.
  */
-const WORDS = 4;
+const KEEPALIVES_PER_TIMEOUT = 4;
 
 function framed(kind: number, bytes: Uint8Array): Uint8Array {
   const frame = new Uint8Array(1 + bytes.length);
@@ -49,7 +49,7 @@ export interface SenderHost {
 }
 
 /** A snapshot that is being sent. */
-class Sending {
+class OutgoingSnapshot {
   readonly session: number;
   readonly state: StateSnapshot;
   isAborted = false;
@@ -71,18 +71,18 @@ export class SnapshotSender {
   readonly #mesh: Pick<PeerMesh, "openStream">;
   readonly #clock: Clock;
   readonly #log: Logger;
-  readonly #stallMs: number;
+  readonly #stallTimeoutMs: number;
   readonly #host: SenderHost;
-  readonly #sessions = new Map<MemberId, Sending>();
+  readonly #sessions = new Map<MemberId, OutgoingSnapshot>();
   /** The last error of each member. The leader retries ten times a second, which must not flood the log output. */
   readonly #failures = new Map<MemberId, string>();
   sent = 0;
 
-  constructor(mesh: Pick<PeerMesh, "openStream">, clock: Clock, log: Logger, stallMs: number, host: SenderHost) {
+  constructor(mesh: Pick<PeerMesh, "openStream">, clock: Clock, log: Logger, stallTimeoutMs: number, host: SenderHost) {
     this.#mesh = mesh;
     this.#clock = clock;
     this.#log = log;
-    this.#stallMs = stallMs;
+    this.#stallTimeoutMs = stallTimeoutMs;
     this.#host = host;
   }
 
@@ -97,7 +97,7 @@ export class SnapshotSender {
   start(to: MemberId, session: number): void {
     this.#sessions.get(to)?.abort();
     const state = this.#host.snapshot();
-    const sending = new Sending(session, state);
+    const sending = new OutgoingSnapshot(session, state);
     this.#sessions.set(to, sending);
     this.#stream(to, sending)
       .then((status) => this.#end(to, session, status))
@@ -127,7 +127,7 @@ export class SnapshotSender {
     this.#host.done(to, session, status);
   }
 
-  async #stream(to: MemberId, sending: Sending): Promise<"ok" | "failed" | "aborted"> {
+  async #stream(to: MemberId, sending: OutgoingSnapshot): Promise<"ok" | "failed" | "aborted"> {
     const { session, state } = sending;
     const conf = await this.#host.confOf(state);
     if (sending.isAborted) return "aborted";
@@ -146,10 +146,10 @@ export class SnapshotSender {
       finished = reason;
       sending.wake();
     };
-    /** Waits for the next response. A receiver that is silent for `stallMs` has failed. */
+    /** Waits for the next response. A receiver that is silent for `stallTimeoutMs` has failed. */
     const progress = (): Promise<void> =>
       new Promise((resolve, reject) => {
-        const timer = patience(this.#clock, this.#stallMs, () => reject(new StoreError("TIMEOUT")));
+        const timer = pauseAwareTimeout(this.#clock, this.#stallTimeoutMs, () => reject(new StoreError("TIMEOUT")));
         sending.wake = () => {
           sending.wake = () => {};
           timer.cancel();
@@ -187,30 +187,30 @@ export interface ReceiverHost {
   /** A complete snapshot is about to replace the state. */
   readonly installing: () => boolean;
   readonly applied: () => LogIndex;
-  readonly contact: (from: MemberId) => void;
+  readonly onContact: (from: MemberId) => void;
   /**
    * The whole snapshot is on disk, beside the old state, and `loader` has seen every record. Build the state machine,
    * then notify the Raft core.
    */
-  readonly arrived: (
+  readonly onReceived: (
     from: MemberId,
     message: InstallSnapshot,
     state: StateBackend,
-    loader: MachineLoader,
+    loader: StateMachineLoader,
   ) => Promise<void>;
 }
 
-export class SnapshotReception {
+export class SnapshotAcceptor {
   readonly #world: World;
-  readonly #stallMs: number;
+  readonly #stallTimeoutMs: number;
   readonly #host: ReceiverHost;
-  #current: Arrival | undefined;
+  #current: IncomingSnapshot | undefined;
   #closed = false;
 
-  /** A sender that is silent for `stallMs` has failed. */
-  constructor(world: World, stallMs: number, host: ReceiverHost) {
+  /** A sender that is silent for `stallTimeoutMs` has failed. */
+  constructor(world: World, stallTimeoutMs: number, host: ReceiverHost) {
     this.#world = world;
-    this.#stallMs = stallMs;
+    this.#stallTimeoutMs = stallTimeoutMs;
     this.#host = host;
   }
 
@@ -226,21 +226,21 @@ export class SnapshotReception {
       connection.close("busy");
       return;
     }
-    this.#current = new Arrival(this.#world, this.#stallMs, this.#host, from, connection, () => {
+    this.#current = new IncomingSnapshot(this.#world, this.#stallTimeoutMs, this.#host, from, connection, () => {
       this.#current = undefined;
     });
   }
 }
 
 /** One incoming snapshot. Its frames are handled one at a time. */
-class Arrival {
+class IncomingSnapshot {
   readonly #world: World;
-  readonly #stallMs: number;
+  readonly #stallTimeoutMs: number;
   readonly #host: ReceiverHost;
   readonly #from: MemberId;
   readonly #connection: Connection;
-  readonly #ended: () => void;
-  readonly #loader: MachineLoader;
+  readonly #onClosed: () => void;
+  readonly #loader: StateMachineLoader;
   #message: InstallSnapshot | undefined;
   #receiver: SnapshotReceiver | undefined;
   /** Frames that have arrived and are not handled yet. */
@@ -248,29 +248,29 @@ class Arrival {
   #work: Promise<void> = Promise.resolve();
   #timer: Timer | undefined;
   #isCancelled = false;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(
     world: World,
-    stallMs: number,
+    stallTimeoutMs: number,
     host: ReceiverHost,
     from: MemberId,
     connection: Connection,
-    ended: () => void,
+    onClosed: () => void,
   ) {
     this.#world = world;
-    this.#loader = machineLoader(world);
-    this.#stallMs = stallMs;
+    this.#loader = stateMachineLoader(world);
+    this.#stallTimeoutMs = stallTimeoutMs;
     this.#host = host;
     this.#from = from;
     this.#connection = connection;
-    this.#ended = ended;
+    this.#onClosed = onClosed;
     connection.onFrame = (frame) => this.#onFrame(frame[0] ?? -1, frame.slice(1));
     connection.onClose = (reason) => {
       this.#timer?.cancel();
       void this.#end(reason);
     };
-    this.#watch();
+    this.#resetTimer();
   }
 
   /** Resolves when an incomplete snapshot is deleted. */
@@ -283,7 +283,7 @@ class Arrival {
 
   #onFrame(kind: number, bytes: Uint8Array): void {
     this.#frames += 1;
-    if (this.#frames === 1) this.#watch();
+    if (this.#frames === 1) this.#resetTimer();
     this.#work = this.#work
       .then(() => this.#handle(kind, bytes))
       .catch((error) => {
@@ -292,21 +292,25 @@ class Arrival {
       })
       .finally(() => {
         this.#frames -= 1;
-        if (this.#frames === 0) this.#watch();
+        if (this.#frames === 0) this.#resetTimer();
       });
   }
 
-  /** While frames are being handled, sends keep-alives to the sender. Otherwise waits `stallMs` for the next frame. */
-  #watch(): void {
+  /** While frames are being handled, sends keep-alives to the sender. Otherwise waits `stallTimeoutMs` for the next frame. */
+  #resetTimer(): void {
     this.#timer?.cancel();
     if (this.#isCancelled) return;
     const { clock } = this.#world;
     if (this.#frames === 0) {
-      this.#timer = patience(clock, this.#stallMs, () => void this.#end(`no word for ${this.#stallMs} ms`));
+      this.#timer = pauseAwareTimeout(
+        clock,
+        this.#stallTimeoutMs,
+        () => void this.#end(`no word for ${this.#stallTimeoutMs} ms`),
+      );
       return;
     }
-    this.#timer = clock.every(this.#stallMs / WORDS, () => {
-      this.#host.contact(this.#from);
+    this.#timer = clock.every(this.#stallTimeoutMs / KEEPALIVES_PER_TIMEOUT, () => {
+      this.#host.onContact(this.#from);
       this.#connection.send(WORKING);
     });
   }
@@ -318,14 +322,14 @@ class Arrival {
   }
 
   async #finish(reason: string): Promise<void> {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#isCancelled = true;
     this.#timer?.cancel();
     this.#connection.close(reason);
     if (this.#receiver !== undefined) await this.#receiver.abort().catch(() => {});
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#ended();
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#onClosed();
   }
 
   async #handle(kind: number, bytes: Uint8Array): Promise<void> {
@@ -344,13 +348,13 @@ class Arrival {
         return;
       }
       try {
-        await this.#host.arrived(this.#from, this.#message, state, this.#loader);
+        await this.#host.onReceived(this.#from, this.#message, state, this.#loader);
       } catch (error) {
         await state.close().catch(() => {});
         throw error;
       }
     } else throw new StoreError("INVALID_REQUEST", { message: "unexpected snapshot frame" });
-    this.#host.contact(this.#from);
+    this.#host.onContact(this.#from);
     this.#connection.send(DONE);
   }
 

@@ -1,4 +1,4 @@
-import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, shape, text } from "../base/validate.ts";
+import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, schema, text } from "../base/validate.ts";
 import type { UiMode } from "../protocol/request-table.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
@@ -106,7 +106,10 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   watchProgressIntervalMs: aboveZero,
   maxWatchers: positive,
   autoCompactionMode: oneOf<"periodic" | "revision">({ periodic: true, revision: true }),
-  autoCompactionRetention: shape("a number or text", (value) => typeof value === "string" || typeof value === "number"),
+  autoCompactionRetention: schema(
+    "a number or text",
+    (value) => typeof value === "string" || typeof value === "number",
+  ),
   autoCompactionIntervalMs: aboveZero,
   quotaBackendBytes: integer,
   startCommands: recordOf(text),

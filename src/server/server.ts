@@ -13,27 +13,27 @@ import type {
   Channel,
   LeaderChange,
   ServedWatch,
-  WatchOutlet,
+  WatchSender,
   WatchStreamOptions,
 } from "../protocol/channel.ts";
-import { MESSAGE_ROOM } from "../protocol/codec.ts";
-import { type Identity, THE_MEMBER } from "../protocol/identity.ts";
+import { REQUEST_OVERHEAD } from "../protocol/codec.ts";
+import { type Identity, SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { Alarm, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
-import type { Part } from "../replica/observer.ts";
+import type { ReplicaObserver } from "../replica/observer.ts";
 import type { OwnedWorld } from "../replica/opening.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import { Replica } from "../replica/replica.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
-import { Logins } from "./auth/authenticator.ts";
-import { AccessGate } from "./auth/authorizer.ts";
+import { Authenticator } from "./auth/authenticator.ts";
+import { Authorizer } from "./auth/authorizer.ts";
 import { AutoCompactor, parseRetention } from "./background/compactor.ts";
-import { LeaseKeeper } from "./background/lease-expiry.ts";
+import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
-import { QuotaKeeper } from "./background/quota.ts";
-import { ClientSessionKeeper } from "./background/session-expiry.ts";
+import { QuotaEnforcer } from "./background/quota.ts";
+import { SessionExpirer } from "./background/session-expiry.ts";
 import { type CheckedOptions, checkedOptions } from "./checked-options.ts";
 import { InProcessChannel } from "./listeners/in-process.ts";
 import { Listeners } from "./listeners/listeners.ts";
@@ -42,8 +42,8 @@ import type { ServerOptions } from "./options.ts";
 import type { Service } from "./service.ts";
 import { userHandlers } from "./services/auth.ts";
 import { Dispatcher } from "./services/dispatcher.ts";
-import { Answers } from "./services/handlers.ts";
-import { checkForm, kvHandlers, readNow } from "./services/kv.ts";
+import { Responder } from "./services/handlers.ts";
+import { kvHandlers, readNow, validateRequest } from "./services/kv.ts";
 import { leaseHandlers } from "./services/lease.ts";
 import { Queues } from "./services/locks.ts";
 import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
@@ -62,10 +62,10 @@ export class Server implements Service {
   readonly stopped: Promise<StoreError | undefined>;
 
   readonly #replica: Replica;
-  readonly #answers: Answers;
+  readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
-  readonly #logins: Logins;
-  readonly #leases: LeaseKeeper;
+  readonly #authenticator: Authenticator;
+  readonly #leases: LeaseExpirer;
   readonly #publisher: Publisher;
   readonly #watches: Watches;
   readonly #queues: Queues;
@@ -74,7 +74,7 @@ export class Server implements Service {
   readonly #stats: StatsCollector;
   readonly #listeners: Listeners;
   /** The observers of the replica's events. */
-  readonly #parts: readonly Part[];
+  readonly #observers: readonly ReplicaObserver[];
   readonly #leaderListeners: (() => void)[] = [];
   /** The leader that was last announced to the listeners. */
   #sentLeader: LeaderChange | undefined;
@@ -122,42 +122,42 @@ export class Server implements Service {
     this.log = log;
     this.requestTimeoutMs = requestTimeoutMs;
 
-    this.#logins = new Logins({ ...world, ...options, replica });
+    this.#authenticator = new Authenticator({ ...world, ...options, replica });
 
     // All components get this object. Each one's option type says which fields it uses.
-    const on = {
+    const deps = {
       ...world,
       ...options,
       replica,
-      logins: this.#logins,
-      budget: new MemoryBudget(options.maxClientMemoryBytes, () => replica.machine.users.isOn),
+      authenticator: this.#authenticator,
+      budget: new MemoryBudget(options.maxClientMemoryBytes, () => replica.machine.users.isEnabled),
       requestTimeoutMs,
-      maxMessageBytes: options.maxRequestBytes + MESSAGE_ROOM,
+      maxMessageBytes: options.maxRequestBytes + REQUEST_OVERHEAD,
     };
     const retention = parseRetention(options.autoCompactionMode, options.autoCompactionRetention);
-    const leases = new LeaseKeeper(on);
-    const quota = new QuotaKeeper(on);
-    const snapshots = new SnapshotSessions(on);
-    this.#listeners = new Listeners(this, on);
-    this.#publisher = new Publisher({ ...on, clientUrls: () => this.#listeners.urls });
+    const leases = new LeaseExpirer(deps);
+    const quota = new QuotaEnforcer(deps);
+    const snapshots = new SnapshotSessions(deps);
+    this.#listeners = new Listeners(this, deps);
+    this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#queues = new Queues({
-      ...on,
+      ...deps,
       isOwn: ({ proposer, incarnation }) => proposer === replica.id && incarnation === replica.incarnation,
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
       watch: (outlet, watch, user) => this.#watches.open(outlet, watch, user),
     });
-    this.#watches = new Watches({ ...on, retention, observe: (...asked) => this.#queues.observe(...asked) });
-    this.#status = new MemberStatus({ ...on, quota });
+    this.#watches = new Watches({ ...deps, retention, observe: (...args) => this.#queues.observe(...args) });
+    this.#status = new MemberStatus({ ...deps, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
     this.#stats = new StatsCollector({
-      ...{ ...on, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
+      ...{ ...deps, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
       listeners: this.#listeners.etcd.meter,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
     });
     this.#leases = leases;
 
     // The observers get each event in this order, and also stop in this order.
-    this.#parts = [
+    this.#observers = [
       // Only counts leader changes and snapshots.
       this.#status,
       this.#stats,
@@ -166,34 +166,35 @@ export class Server implements Service {
       // Checks the size of the state after each entry.
       quota,
       // The next two get no events from the log, so their position does not matter.
-      new AutoCompactor({ ...on, retention }),
-      new ClientSessionKeeper(on),
+      new AutoCompactor({ ...deps, retention }),
+      new SessionExpirer(deps),
       // Watchers get a change after all observers above have handled it.
       this.#watches,
       this.#queues,
       snapshots,
       // Clients that are notified of a new leader may use it immediately.
-      { led: (soft) => this.#tellLeader(soft), close: () => this.#listeners.close() },
+      { onRoleChange: (soft) => this.#notifyLeaderChange(soft), close: () => this.#listeners.close() },
       // May propose immediately, so it comes last.
       this.#publisher,
     ];
 
-    this.#answers = new Answers(replica, clock, on.budget);
-    const served = { ...on, metrics, answers: this.#answers, leases, snapshots };
-    this.#members = new MemberService(served);
-    const gate = new AccessGate(replica, this.#logins, (request) => checkForm(request, options.maxTxnOps));
-    this.#dispatcher = new Dispatcher(replica, gate, quota, this.#answers, clock, requestTimeoutMs, {
-      ...kvHandlers(served),
-      ...leaseHandlers(served),
-      ...maintenanceHandlers({ ...served, memberStatus: this.#status, stats: this.#stats }),
+    this.#responder = new Responder(replica, clock, deps.budget);
+    const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, snapshots };
+    this.#members = new MemberService(handlerDeps);
+    const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
+    const authorizer = new Authorizer(replica, this.#authenticator, validate);
+    this.#dispatcher = new Dispatcher(replica, authorizer, quota, this.#responder, clock, requestTimeoutMs, {
+      ...kvHandlers(handlerDeps),
+      ...leaseHandlers(handlerDeps),
+      ...maintenanceHandlers({ ...handlerDeps, memberStatus: this.#status, stats: this.#stats }),
       ...this.#members.handlers,
       ...this.#queues.handlers,
-      ...userHandlers(served),
+      ...userHandlers(handlerDeps),
     });
   }
 
   async #start(): Promise<void> {
-    await this.#replica.start(this.#parts, (request, deadline) => this.#serve(request, deadline));
+    await this.#replica.start(this.#observers, (request, deadline) => this.#serve(request, deadline));
     await this.#status.begin();
     if (!this.#replica.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
@@ -202,7 +203,7 @@ export class Server implements Service {
 
   /** Transfers leadership first, unless `transferLeadership` is false. Idempotent. */
   async close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
-    if (!this.#closeCalled && !this.#replica.isOver) {
+    if (!this.#closeCalled && !this.#replica.isStopped) {
       this.#closeCalled = true;
       this.#shutDown(transferLeadership).catch((error) => this.#replica.fail(error));
     }
@@ -213,7 +214,7 @@ export class Server implements Service {
   async #shutDown(transferLeadership: boolean): Promise<void> {
     const replica = this.#replica;
     if (transferLeadership) await replica.transferLeadership();
-    if (replica.isOver) return;
+    if (replica.isStopped) return;
     // Fail the lock waiters before the replica stops: each has a key in the queue, and must still delete it.
     this.#queues.end(new StoreError("STOPPED"));
     await replica.drain();
@@ -248,15 +249,15 @@ export class Server implements Service {
   }
 
   #hashKv(revision: number, deadline: number): Promise<HashKvResult> {
-    return hashKv(this.#replica, this.#answers, revision, { callerDeadline: deadline });
+    return hashKv(this.#replica, this.#responder, revision, { callerDeadline: deadline });
   }
 
   /** Without `identity`, the caller is the embedding application. */
-  handle(request: Request, call: CallOptions, identity: Identity = THE_MEMBER): Promise<Response> {
-    return new Promise((resolve, reject) => this.answer(request, call, identity, { resolve, reject }));
+  handle(request: Request, call: CallOptions, identity: Identity = SYSTEM_USER): Promise<Response> {
+    return new Promise((resolve, reject) => this.dispatch(request, call, identity, { resolve, reject }));
   }
 
-  answer(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
+  dispatch(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
       // A removed member still serves snapshots: if the others are lost, its state may be the last copy.
       this.#replica.requireRunning(request.kind === "snapshot");
@@ -264,16 +265,16 @@ export class Server implements Service {
       caller.reject(error);
       return;
     }
-    this.#dispatcher.answer(request, call, identity, caller);
+    this.#dispatcher.dispatch(request, call, identity, caller);
   }
 
-  answerNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined {
+  handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined {
     this.#replica.requireRunning();
-    const admit = (): unknown => this.#logins.admit(request, identity);
-    return readNow(this.#replica, this.#answers, request, own, admit);
+    const admit = (): unknown => this.#authenticator.admit(request, identity);
+    return readNow(this.#replica, this.#responder, request, own, admit);
   }
 
-  watch(outlet: WatchOutlet, options: WatchStreamOptions, identity: Identity = THE_MEMBER): ServedWatch {
+  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
     if (this.isRunning) return this.#watches.open(outlet, options, identity);
     this.clock.defer(() => outlet.ended(new StoreError("STOPPED")));
     return { request() {}, resume() {}, close() {} };
@@ -283,8 +284,8 @@ export class Server implements Service {
     return this.#replica.machine.clusterId;
   }
 
-  get begun(): Promise<void> | undefined {
-    return this.#replica.begun;
+  get bootstrapped(): Promise<void> | undefined {
+    return this.#replica.bootstrapped;
   }
 
   /** What a joining member needs (`Bootstrap`). */
@@ -321,7 +322,7 @@ export class Server implements Service {
     this.#leaderListeners.push(changed);
   }
 
-  #tellLeader({ term, leader }: SoftState): void {
+  #notifyLeaderChange({ term, leader }: SoftState): void {
     const isNew = term !== this.#sentLeader?.term || leader !== this.#sentLeader.member;
     this.#sentLeader = { term, member: leader };
     if (isNew) for (const changed of this.#leaderListeners) changed();
@@ -336,28 +337,28 @@ export class Server implements Service {
   }
 
   isAuthenticated(identity: Identity): boolean {
-    return this.#logins.isAuthenticated(identity);
+    return this.#authenticator.isAuthenticated(identity);
   }
 
   userName(identity: Identity): string | undefined {
-    return this.#logins.nameOf(identity);
+    return this.#authenticator.nameOf(identity);
   }
 
   async reclaim(identity: Identity): Promise<void> {
     // As much work as a snapshot, so it requires the same permission.
-    this.#logins.admit({ kind: "snapshot" }, identity);
+    this.#authenticator.admit({ kind: "snapshot" }, identity);
     await this.#replica.reclaim();
     await this.#status.measure();
   }
 
-  metricsPage(): Promise<string> {
-    return this.#stats.page();
+  metricsText(): Promise<string> {
+    return this.#stats.metricsText();
   }
 
   /**
    * The channel for clients in this process. By default they have all permissions: the application has the data anyway.
    */
-  channel(identity: Identity = THE_MEMBER): Channel {
+  channel(identity: Identity = SYSTEM_USER): Channel {
     return new InProcessChannel(this, identity);
   }
 
@@ -378,7 +379,7 @@ export class Server implements Service {
     return this.#status.status();
   }
 
-  measured(): ReturnType<StatsCollector["measured"]> {
-    return this.#stats.measured();
+  metricSources(): ReturnType<StatsCollector["sources"]> {
+    return this.#stats.sources();
   }
 }

@@ -7,7 +7,7 @@ import type { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
-import type { CallOptions, LeaderChange, ServedWatch, WatchOutlet, WatchStreamOptions } from "../protocol/channel.ts";
+import type { CallOptions, LeaderChange, ServedWatch, WatchSender, WatchStreamOptions } from "../protocol/channel.ts";
 import type { Identity } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
@@ -15,10 +15,10 @@ import type { Alarm, RangeResult, Response } from "../protocol/responses.ts";
 
 export interface Service {
   readonly id: MemberId;
-  /** `NO_CLUSTER` while `begun` is a promise. */
+  /** `NO_CLUSTER` while `bootstrapped` is a promise. */
   readonly clusterId: ClusterId;
   /** Resolves when this member knows that its cluster is bootstrapped. Undefined if it already is. */
-  readonly begun?: Promise<void> | undefined;
+  readonly bootstrapped?: Promise<void> | undefined;
   readonly clock: Clock;
   readonly log: Logger;
   /** False as soon as the member starts to close. `handle` then rejects with `STOPPED`. */
@@ -36,15 +36,15 @@ export interface Service {
   /** Rejects with a `StoreError`. The response shares its bytes with the member's state, so do not modify it. */
   handle(request: Request, call: CallOptions, identity: Identity): Promise<Response>;
   /** Like `handle`, but with a callback, which is cheaper than a promise. May call `caller` before it returns. */
-  answer(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void;
+  dispatch(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void;
   /**
    * Serves a serializable read of one key synchronously. `undefined` means that the read has to wait, so use `handle`.
    * Throws the errors of `handle`. With `own` the result is a copy, otherwise it is valid only during this event loop
    * iteration.
    */
-  answerNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
+  handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
   /** Never throws: if the stream is rejected, `outlet.ended` is called in a later event loop iteration. */
-  watch(outlet: WatchOutlet, options: WatchStreamOptions, identity: Identity): ServedWatch;
+  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch;
   /** The leader that this member knows. */
   leader(): LeaderChange;
   /** The member has had no leader for a few election timeouts. It then rejects callers that require one. */
@@ -63,5 +63,5 @@ export interface Service {
   /** Reclaims the disk space of compacted revisions now. The member also does this by itself, a little later. */
   reclaim(identity: Identity): Promise<void>;
   /** The body of `/metrics`, for Prometheus. */
-  metricsPage(): Promise<string>;
+  metricsText(): Promise<string>;
 }

@@ -42,16 +42,16 @@ export class AlarmStore {
       if (!this.isActive(member, alarm)) this.#raise(one);
       return [one];
     }
-    const released = this.list.filter(
+    const cleared = this.list.filter(
       (one) => one.alarm === alarm && (member === EVERY_MEMBER || one.member === member),
     );
-    for (const one of released) this.#release(one);
-    return released;
+    for (const one of cleared) this.#clear(one);
+    return cleared;
   }
 
   /** Clears the alarms of a removed member, because it can no longer do so itself. */
   memberRemoved(member: MemberId): void {
-    for (const one of this.list.filter((each) => each.member === member)) this.#release(one);
+    for (const one of this.list.filter((each) => each.member === member)) this.#clear(one);
   }
 
   #raise(one: Alarm): void {
@@ -63,7 +63,7 @@ export class AlarmStore {
     this.#set([...this.list, one]);
   }
 
-  #release(one: Alarm): void {
+  #clear(one: Alarm): void {
     const key = alarmKey(one);
     this.#hash.bytes(key);
     this.#hash.word(0);

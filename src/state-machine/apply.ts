@@ -4,7 +4,7 @@
  */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
-import type { ResultRoom } from "../kv/result-limit.ts";
+import type { ResultLimit } from "../kv/result-limit.ts";
 import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { precheckPut, runDeleteRange, runTxn } from "../kv/txn.ts";
@@ -33,7 +33,7 @@ export interface ApplyContext {
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   readonly leaseExists: (id: LeaseId) => boolean;
-  readonly begin: (id: ClusterId, founders: readonly Member[]) => void;
+  readonly bootstrap: (id: ClusterId, initialMembers: readonly Member[]) => void;
   readonly counts: OperationCounts;
 }
 
@@ -49,7 +49,7 @@ export interface OperationCounts {
 }
 
 /**
- * Starts a command. Long commands return time slices, and all others finish at once. If the result exceeds `room`, a
+ * Starts a command. Long commands return time slices, and all others finish at once. If the result exceeds `resultLimit`, a
  * put omits it. A delete or a transaction is applied, and then throws `RESULT_TOO_LARGE`.
  */
 export function startCommand(
@@ -57,7 +57,7 @@ export function startCommand(
   { command, user }: Envelope,
   index: LogIndex,
   term: Term,
-  room: ResultRoom,
+  resultLimit: ResultLimit,
   budget: Budget,
 ): { readonly result: Result } | { readonly slices: Slices<Result> } {
   const { store, members, alarms, counts } = context;
@@ -67,15 +67,15 @@ export function startCommand(
     case "put": {
       precheckPut(store, command, store.revision, context.leaseExists);
       store.beginWrite();
-      const prevKv = store.put(command, room);
+      const prevKv = store.put(command, resultLimit);
       store.endWrite();
       counts.puts += 1;
       return { result: { kind: "put", revision: store.revision, prevKv } };
     }
     case "deleteRange":
-      return { slices: applyDeleteRange(context, command, budget, room) };
+      return { slices: applyDeleteRange(context, command, budget, resultLimit) };
     case "txn":
-      return { slices: applyTxn(context, command, budget, room) };
+      return { slices: applyTxn(context, command, budget, resultLimit) };
     case "compact":
       store.compact(command.revision);
       return { result: { kind: "compact", revision: revision(store.revision) } };
@@ -90,8 +90,8 @@ export function startCommand(
       return { result: applyLeaseCheckpoint(context, command, term) };
     case "alarm": {
       // The member was removed after it had proposed this, so its alarm would never be cleared.
-      const isGone = command.action === "activate" && members.removed.has(command.member);
-      return { result: { kind: "alarm", alarms: isGone ? [] : alarms.apply(command) } };
+      const isRemoved = command.action === "activate" && members.removed.has(command.member);
+      return { result: { kind: "alarm", alarms: isRemoved ? [] : alarms.apply(command) } };
     }
     case "clientRegister": {
       const { id: clientId = index } = command;
@@ -99,7 +99,7 @@ export function startCommand(
       return { result: { kind: "register", clientId } };
     }
     case "clusterBegin":
-      context.begin(command.id, command.members ?? []);
+      context.bootstrap(command.id, command.members ?? []);
       return { result: { kind: "members", members: members.list() } };
     case "clientExpire":
       applyClientExpire(context, command, term);
@@ -123,25 +123,25 @@ function* applyDeleteRange(
   context: ApplyContext,
   request: DeleteRangeRequest,
   budget: Budget,
-  room: ResultRoom,
+  resultLimit: ResultLimit,
 ): Slices<Result> {
   const { store, counts } = context;
   store.beginWrite();
-  const result = yield* runDeleteRange(store, request, budget, room);
+  const result = yield* runDeleteRange(store, request, budget, resultLimit);
   store.endWrite();
   counts.deletes += 1;
-  if (room.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+  if (resultLimit.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
   return result;
 }
 
-function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, room: ResultRoom): Slices<Result> {
+function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, resultLimit: ResultLimit): Slices<Result> {
   const { store, leaseExists, counts } = context;
   store.beginWrite();
   try {
-    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leaseExists, budget, room);
+    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leaseExists, budget, resultLimit);
     counts.txns += 1;
     countResults(counts, result.results);
-    if (room.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+    if (resultLimit.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
     return result;
   } finally {
     // A transaction whose result is too large throws, but it has changed the store.

@@ -1,6 +1,6 @@
 /**
  * The encoding of users, roles and auth settings in the state database (docs/internals/file-format.md). A record's key
- * has the bytes `KEY_SPACE.users` and `PLACE`, and then the name of the user or the role. The values:
+ * has the bytes `KEY_SPACE.users` and `SUBSPACE`, and then the name of the user or the role. The values:
  *
  *    settings     version: 1 byte | on: 1 byte | revision: 8 bytes | signing key
  *    user         version: 1 byte | number: 8 bytes | password number: 8 bytes | has password: 1 byte | hash | roles
@@ -17,9 +17,9 @@ const FORMAT = 1;
 /** A type is stored as its index in this list, so only append. */
 const TYPES: readonly PermissionType[] = ["read", "write", "readwrite"];
 
-export interface UserSettings {
+export interface AuthSettings {
   /** Authentication is enabled. */
-  readonly isOn: boolean;
+  readonly isEnabled: boolean;
   /** etcd's auth revision. */
   readonly revision: number;
   /** Signs tokens. Empty until authentication is first enabled. */
@@ -45,16 +45,16 @@ export interface Role {
 }
 
 export type UsersRecord =
-  | { readonly kind: "settings"; readonly settings: UserSettings }
+  | { readonly kind: "settings"; readonly settings: AuthSettings }
   | { readonly kind: "user"; readonly user: User }
   | { readonly kind: "role"; readonly role: Role };
 
-const PLACE = { settings: 0, user: 1, role: 2 } as const;
+const SUBSPACE = { settings: 0, user: 1, role: 2 } as const;
 
-export const SETTINGS_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.users, PLACE.settings);
+export const SETTINGS_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.users, SUBSPACE.settings);
 
 export function namedKey(kind: "user" | "role", name: string): Uint8Array {
-  return concatBytes([Uint8Array.of(KEY_SPACE.users, PLACE[kind]), encodeUtf8(name)]);
+  return concatBytes([Uint8Array.of(KEY_SPACE.users, SUBSPACE[kind]), encodeUtf8(name)]);
 }
 
 export function keyOfRecord(record: UsersRecord): Uint8Array {
@@ -69,8 +69,8 @@ export function encodeUsersRecord(record: UsersRecord): Uint8Array {
 function write(writer: ByteWriter, record: UsersRecord): void {
   writer.u8(FORMAT);
   if (record.kind === "settings") {
-    const { isOn, revision, signingKey } = record.settings;
-    writer.flag(isOn);
+    const { isEnabled, revision, signingKey } = record.settings;
+    writer.flag(isEnabled);
     writer.counter(revision);
     writer.bytes(signingKey);
   } else if (record.kind === "user") {
@@ -91,12 +91,12 @@ export function decodeUsersRecord(key: Uint8Array, bytes: Uint8Array): UsersReco
   const name = decodeUtf8(key.subarray(2));
   return decode("users'", FORMAT, bytes, (reader): UsersRecord => {
     switch (new ByteReader(key, 1).u8()) {
-      case PLACE.settings:
+      case SUBSPACE.settings:
         return {
           kind: "settings",
-          settings: { isOn: reader.flag(), revision: reader.counter(), signingKey: reader.bytes().slice() },
+          settings: { isEnabled: reader.flag(), revision: reader.counter(), signingKey: reader.bytes().slice() },
         };
-      case PLACE.user: {
+      case SUBSPACE.user: {
         const [number, passwordNumber, hasPassword, hash] = [
           reader.counter(),
           reader.counter(),
@@ -106,7 +106,7 @@ export function decodeUsersRecord(key: Uint8Array, bytes: Uint8Array): UsersReco
         const user = { number, name, passwordNumber, hash: hasPassword ? hash : undefined, roles: reader.texts() };
         return { kind: "user", user };
       }
-      case PLACE.role: {
+      case SUBSPACE.role: {
         const permissions = Array.from({ length: reader.count(9) }, () => readPermission(reader));
         return { kind: "role", role: { name, permissions } };
       }

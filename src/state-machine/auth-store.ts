@@ -3,18 +3,18 @@
  * revision. A new user or password gets the new revision as its number.
  */
 
-import { joined, type Permitted } from "../auth/permissions.ts";
+import { mergePermissions, type PermittedRanges } from "../auth/permissions.ts";
 import { compareBytes, EMPTY, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type Permission, ROOT } from "../protocol/permission.ts";
-import type { Rights } from "../protocol/required-permissions.ts";
+import type { Permissions } from "../protocol/required-permissions.ts";
 import {
+  type AuthSettings,
   encodeUsersRecord,
   keyOfRecord,
   namedKey,
   type Role,
   type User,
-  type UserSettings,
   type UsersRecord,
 } from "./auth-records.ts";
 import type { UsersCommand } from "./command.ts";
@@ -27,14 +27,14 @@ export class Users {
   readonly #users = new Map<string, User>();
   readonly #byNumber = new Map<number, User>();
   readonly #roles = new Map<string, Role>();
-  #settings: UserSettings = { isOn: false, revision: 1, signingKey: EMPTY };
+  #settings: AuthSettings = { isEnabled: false, revision: 1, signingKey: EMPTY };
   /** Authentication is enabled. */
-  isOn: boolean = false;
+  isEnabled: boolean = false;
   /**
    * A cache of each user's permissions, by user number. `Access` fills it at a user's first request. Each change to
    * users or roles replaces it with an empty map.
    */
-  permissions: Map<number, Rights> = new Map();
+  permissions: Map<number, Permissions> = new Map();
 
   constructor(store: StateStore, hash: StateHash) {
     this.#store = store;
@@ -45,7 +45,7 @@ export class Users {
   load(record: UsersRecord): void {
     if (record.kind === "settings") {
       this.#settings = record.settings;
-      this.isOn = record.settings.isOn;
+      this.isEnabled = record.settings.isEnabled;
     } else if (record.kind === "role") this.#roles.set(record.role.name, record.role);
     else {
       this.#users.set(record.user.name, record.user);
@@ -65,7 +65,7 @@ export class Users {
     return this.#users.get(name);
   }
 
-  withNumber(number: number): User | undefined {
+  userByNumber(number: number): User | undefined {
     return this.#byNumber.get(number);
   }
 
@@ -81,32 +81,32 @@ export class Users {
     return [...this.#roles.keys()].sort(byBytes);
   }
 
-  permitted(user: User): Permitted {
-    return joined(user.roles.flatMap((name) => this.#roles.get(name)?.permissions ?? []));
+  permittedRanges(user: User): PermittedRanges {
+    return mergePermissions(user.roles.flatMap((name) => this.#roles.get(name)?.permissions ?? []));
   }
 
   /** Applies a change, or throws and changes nothing. The checks are etcd's, in etcd's order. */
   apply(command: UsersCommand): void {
     if (command.kind === "authEnable") this.#enable(command.signingKey);
     else if (this.#change(command)) {
-      const isOn = this.isOn && command.kind !== "authDisable";
-      this.#saveSettings({ ...this.#settings, isOn, revision: this.revision + 1 });
+      const isEnabled = this.isEnabled && command.kind !== "authDisable";
+      this.#saveSettings({ ...this.#settings, isEnabled, revision: this.revision + 1 });
     }
   }
 
   #enable(signingKey: Uint8Array): void {
-    if (this.isOn) return;
+    if (this.isEnabled) return;
     const root = this.#users.get(ROOT);
     if (root === undefined) throw new StoreError("ROOT_USER_MISSING");
     if (!root.roles.includes(ROOT)) throw new StoreError("ROOT_ROLE_MISSING");
-    this.#saveSettings({ ...this.#settings, isOn: true, signingKey: signingKey.slice() });
+    this.#saveSettings({ ...this.#settings, isEnabled: true, signingKey: signingKey.slice() });
   }
 
   /** Returns false if nothing changed. */
   #change(command: Exclude<UsersCommand, { readonly kind: "authEnable" }>): boolean {
     switch (command.kind) {
       case "authDisable":
-        return this.isOn;
+        return this.isEnabled;
       case "userAdd": {
         const { name, hash } = command;
         if (this.#users.has(name)) throw new StoreError("USER_EXISTS");
@@ -114,7 +114,7 @@ export class Users {
         return true;
       }
       case "userDelete":
-        if (command.name === ROOT) this.#requireOff();
+        if (command.name === ROOT) this.#requireAuthDisabled();
         this.#delete("user", this.#requireUser(command.name).name);
         return true;
       case "userChangePassword": {
@@ -127,7 +127,7 @@ export class Users {
         return this.#grantRole(this.#requireUser(command.name), command.role);
       case "userRevokeRole": {
         const { name, role } = command;
-        if (name === ROOT && role === ROOT) this.#requireOff();
+        if (name === ROOT && role === ROOT) this.#requireAuthDisabled();
         const user = this.#requireUser(name);
         if (!user.roles.includes(role)) throw new StoreError("ROLE_NOT_GRANTED");
         this.#saveUser(without(user, role));
@@ -139,7 +139,7 @@ export class Users {
         return true;
       case "roleDelete": {
         const { name } = command;
-        if (name === ROOT) this.#requireOff();
+        if (name === ROOT) this.#requireAuthDisabled();
         this.#delete("role", this.#requireRole(name).name);
         // Iterate by name: the order of the map differs after a restart, and the state hash depends on the order.
         for (const user of this.userNames().map((one) => this.#requireUser(one))) {
@@ -152,13 +152,13 @@ export class Users {
         const { permission } = command;
         // The proposing member has already checked that the command has a permission.
         if (permission === undefined) throw new StoreError("INVALID_AUTH_MANAGEMENT");
-        const others = permissions.filter((one) => !isSame(one, permission));
+        const others = permissions.filter((one) => !isSameRange(one, permission));
         this.#saveRole({ name, permissions: [...others, permission].sort(byRange) });
         return true;
       }
       case "roleRevokePermission": {
         const { name, permissions } = this.#requireRole(command.name);
-        const others = permissions.filter((one) => !isSame(one, command));
+        const others = permissions.filter((one) => !isSameRange(one, command));
         if (others.length === permissions.length) throw new StoreError("PERMISSION_NOT_GRANTED");
         this.#saveRole({ name, permissions: others });
         return true;
@@ -187,11 +187,11 @@ export class Users {
   }
 
   /** While authentication is enabled, the user `root` stays and keeps its role, so that users can always be managed. */
-  #requireOff(): void {
-    if (this.isOn) throw new StoreError("INVALID_AUTH_MANAGEMENT");
+  #requireAuthDisabled(): void {
+    if (this.isEnabled) throw new StoreError("INVALID_AUTH_MANAGEMENT");
   }
 
-  #saveSettings(settings: UserSettings): void {
+  #saveSettings(settings: AuthSettings): void {
     this.#save({ kind: "settings", settings });
   }
 
@@ -233,7 +233,7 @@ function without(user: User, role: string): User {
 
 type KeyRange = Pick<Permission, "key" | "rangeEnd">;
 
-function isSame(a: KeyRange, b: KeyRange): boolean {
+function isSameRange(a: KeyRange, b: KeyRange): boolean {
   return equalBytes(a.key, b.key) && equalBytes(a.rangeEnd ?? EMPTY, b.rangeEnd ?? EMPTY);
 }
 

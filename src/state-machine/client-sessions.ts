@@ -16,13 +16,20 @@ import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { decodeError, decodeResult, encodeError, encodeResult } from "../protocol/codec.ts";
 import type { Result } from "../protocol/responses.ts";
 import type { Envelope } from "./command.ts";
-import { type ClientRecord, clientKey, encodeClient, FORM, type Form, type OperationRecord } from "./records.ts";
+import {
+  type ClientRecord,
+  clientKey,
+  encodeClient,
+  type OperationRecord,
+  RESULT_FORM,
+  type ResultForm,
+} from "./records.ts";
 import { resultSize } from "./result-size.ts";
 import type { StateHash } from "./state-hash.ts";
 import type { StateStore } from "./state-store.ts";
 
 /** A client may have this many sequence numbers in flight, counted from its lowest unacknowledged write. */
-export const OPEN_MAX = 1_024;
+export const INFLIGHT_WRITES_MAX = 1_024;
 /** A larger result is not cached. A retry then learns only that the write was applied, and at which revision. */
 export const RESULT_BYTES_MAX: number = 16 << 10;
 /**
@@ -45,13 +52,13 @@ export interface ClientSessionLimits {
 
 const LIMITS: ClientSessionLimits = { resultBytes: 64 << 20, clients: 65_536, operations: 1 << 20 };
 
-interface KeptOperation extends OperationRecord {
-  form: Form;
+interface CachedOperation extends OperationRecord {
+  form: ResultForm;
   bytes: Uint8Array | undefined;
   readonly client: ClientSession;
   /** Neighbours in the list of results that may be evicted. */
-  older: KeptOperation | undefined;
-  newer: KeptOperation | undefined;
+  older: CachedOperation | undefined;
+  newer: CachedOperation | undefined;
 }
 
 class ClientSession {
@@ -61,7 +68,7 @@ class ClientSession {
   lastPosition: number;
   lastSequence: number;
   lowest: number;
-  readonly operations: NumberMap<KeptOperation> = new NumberMap();
+  readonly operations: NumberMap<CachedOperation> = new NumberMap();
   /** The persisted record is out of date. */
   isDirty = false;
   /** Neighbours in the LRU list of clients. */
@@ -79,7 +86,7 @@ class ClientSession {
 }
 
 /** An intrusive doubly linked list, oldest first. */
-class Chain<T extends { older: T | undefined; newer: T | undefined }> {
+class LinkedList<T extends { older: T | undefined; newer: T | undefined }> {
   oldest: T | undefined;
   newest: T | undefined;
 
@@ -113,8 +120,8 @@ export interface ClientSessionMetrics {
 
 export class LoadedClientSessions {
   readonly clients: Map<number, ClientSession> = new Map();
-  readonly bySilence: Chain<ClientSession> = new Chain();
-  readonly results: Chain<KeptOperation> = new Chain();
+  readonly lru: LinkedList<ClientSession> = new LinkedList();
+  readonly results: LinkedList<CachedOperation> = new LinkedList();
   operations = 0;
   resultBytes = 0;
 }
@@ -122,21 +129,21 @@ export class LoadedClientSessions {
 /** Time-sliced, because 65,536 clients with a million writes take seconds. The records may have any order. */
 export function* loadClientSessions(records: readonly ClientRecord[], budget: Budget): Slices<LoadedClientSessions> {
   const loaded = new LoadedClientSessions();
-  const results: KeptOperation[] = [];
+  const results: CachedOperation[] = [];
   // All members must evict clients in the same order. Requests may share an entry, so also compare their positions.
-  const bySilence = yield* sortInSlices(
+  const lru = yield* sortInSlices(
     [...records],
     (a, b) => a.lastIndex - b.lastIndex || a.lastPosition - b.lastPosition,
     budget,
   );
-  for (const record of bySilence) {
+  for (const record of lru) {
     const client = new ClientSession(record);
     loaded.clients.set(client.id, client);
-    loaded.bySilence.push(client);
+    loaded.lru.push(client);
     for (const each of record.operations) {
-      const operation: KeptOperation = { ...each, client, older: undefined, newer: undefined };
+      const operation: CachedOperation = { ...each, client, older: undefined, newer: undefined };
       client.operations.set(each.sequence, operation);
-      if (operation.form === FORM.result) results.push(operation);
+      if (operation.form === RESULT_FORM.result) results.push(operation);
     }
     loaded.operations += record.operations.length;
     budget.left -= 1 + record.operations.length;
@@ -163,8 +170,8 @@ export class ClientSessions {
   readonly #hash: StateHash;
   readonly #limits: ClientSessionLimits;
   readonly #clients: Map<number, ClientSession>;
-  readonly #bySilence: Chain<ClientSession>;
-  readonly #results: Chain<KeptOperation>;
+  readonly #lru: LinkedList<ClientSession>;
+  readonly #results: LinkedList<CachedOperation>;
   #dirty: ClientSession[] = [];
   #operations: number;
   #resultBytes: number;
@@ -181,7 +188,7 @@ export class ClientSessions {
     this.#hash = hash;
     this.#limits = limits;
     this.#clients = loaded.clients;
-    this.#bySilence = loaded.bySilence;
+    this.#lru = loaded.lru;
     this.#results = loaded.results;
     this.#operations = loaded.operations;
     this.#resultBytes = loaded.resultBytes;
@@ -214,32 +221,32 @@ export class ClientSessions {
    *
    * Throws `CLIENT_EXPIRED`, `SEQUENCE_SETTLED` or `TOO_MANY_OPEN_WRITES` if the write must not be applied.
    */
-  known({ clientId, sequence, lowestUnacknowledged }: Envelope): Result | undefined {
+  lookup({ clientId, sequence, lowestUnacknowledged }: Envelope): Result | undefined {
     const client = this.#clients.get(clientId);
     if (client === undefined) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
     const lowest = Math.max(client.lowest, lowestUnacknowledged);
     if (sequence < lowest) throw new StoreError("SEQUENCE_SETTLED", { details: { clientId, sequence, lowest } });
     const operation = client.operations.get(sequence);
-    if (operation !== undefined) return answerOf(operation);
-    if (sequence - lowest >= OPEN_MAX) {
+    if (operation !== undefined) return cachedResultOf(operation);
+    if (sequence - lowest >= INFLIGHT_WRITES_MAX) {
       throw new StoreError("TOO_MANY_OPEN_WRITES", { details: { clientId, sequence, lowest } });
     }
     return undefined;
   }
 
   /**
-   * Updates the session after a request. `fresh` is the result of a new write. It is undefined if `known` has returned
+   * Updates the session after a request. `fresh` is the result of a new write. It is undefined if `lookup` has returned
    * a cached result or thrown.
    */
-  applied(envelope: Envelope, index: number, position: number, fresh: Ending | undefined): void {
+  applied(envelope: Envelope, index: number, position: number, fresh: WriteCompletion | undefined): void {
     const { clientId, sequence, lowestUnacknowledged } = envelope;
     const client = this.#clients.get(clientId);
     if (client === undefined) return;
     client.lastIndex = index;
     client.lastPosition = position;
-    if (this.#bySilence.newest !== client) {
-      this.#bySilence.remove(client);
-      this.#bySilence.push(client);
+    if (this.#lru.newest !== client) {
+      this.#lru.remove(client);
+      this.#lru.push(client);
     }
     if (lowestUnacknowledged > client.lowest) this.#acknowledge(client, lowestUnacknowledged);
     if (sequence > client.lastSequence) client.lastSequence = sequence;
@@ -252,14 +259,14 @@ export class ClientSessions {
       client.operations.set(sequence, operation);
       this.#operations += 1;
       hash.word(operation.form);
-      if (operation.form === FORM.result && fresh.outcome.ok) {
+      if (operation.form === RESULT_FORM.result && fresh.outcome.ok) {
         this.#results.push(operation);
         this.#resultBytes += operation.bytes!.length;
         hash.word(resultSize(fresh.outcome.result));
       }
-      this.#makeRoom();
+      this.#enforceLimits();
     } else if (client.operations.get(sequence) !== undefined) this.#hits += 1;
-    this.#touch(client);
+    this.#markDirty(client);
   }
 
   register(index: number, user: number, id: number = index): void {
@@ -274,28 +281,28 @@ export class ClientSessions {
       lowest: 1,
     });
     this.#clients.set(id, client);
-    this.#bySilence.push(client);
+    this.#lru.push(client);
     this.#registrations += 1;
     this.#hash.number(id);
-    this.#touch(client);
-    this.#makeRoom();
+    this.#markDirty(client);
+    this.#enforceLimits();
   }
 
   /** Removes the session, unless the client has written meanwhile. */
   expire(clientId: number, lastSequence: number): void {
     const client = this.#clients.get(clientId);
-    if (client?.lastSequence === lastSequence) this.#forget(client);
+    if (client?.lastSequence === lastSequence) this.#evictClient(client);
   }
 
   /** Clients without a write after the entry at `index`, the least recently active first. */
-  silentSince(index: number, limit: number): { readonly id: number; readonly lastSequence: number }[] {
-    const silent: { id: number; lastSequence: number }[] = [];
-    let client = this.#bySilence.oldest;
-    while (client !== undefined && client.lastIndex <= index && silent.length < limit) {
-      silent.push({ id: client.id, lastSequence: client.lastSequence });
+  idleSince(index: number, limit: number): { readonly id: number; readonly lastSequence: number }[] {
+    const idle: { id: number; lastSequence: number }[] = [];
+    let client = this.#lru.oldest;
+    while (client !== undefined && client.lastIndex <= index && idle.length < limit) {
+      idle.push({ id: client.id, lastSequence: client.lastSequence });
       client = client.newer;
     }
-    return silent;
+    return idle;
   }
 
   /** Call this before each flush. */
@@ -309,19 +316,19 @@ export class ClientSessions {
     this.#dirty = [];
   }
 
-  #makeRoom(): void {
+  #enforceLimits(): void {
     while (this.#resultBytes > this.#limits.resultBytes) {
       const operation = this.#results.oldest!;
-      this.#drop(operation);
-      operation.form = FORM.dropped;
+      this.#evictResult(operation);
+      operation.form = RESULT_FORM.evicted;
       operation.bytes = undefined;
-      this.#touch(operation.client);
+      this.#markDirty(operation.client);
     }
     // Never evict the newest client: it is the one that is writing.
     while (this.#clients.size > this.#limits.clients || this.#operations > this.#limits.operations) {
-      const client = this.#bySilence.oldest!;
-      if (client === this.#bySilence.newest) return;
-      this.#forget(client);
+      const client = this.#lru.oldest!;
+      if (client === this.#lru.newest) return;
+      this.#evictClient(client);
     }
   }
 
@@ -332,35 +339,36 @@ export class ClientSessions {
     if (lowest - client.lowest <= 2 * operations.size) {
       for (let sequence = client.lowest; sequence < lowest; sequence++) {
         const operation = operations.get(sequence);
-        if (operation !== undefined) this.#settled(operation);
+        if (operation !== undefined) this.#removeAcknowledged(operation);
       }
     } else {
-      for (const operation of operations.values()) if (operation.sequence < lowest) this.#settled(operation);
+      for (const operation of operations.values()) if (operation.sequence < lowest) this.#removeAcknowledged(operation);
     }
     client.lowest = lowest;
   }
 
-  #settled(operation: KeptOperation): void {
+  #removeAcknowledged(operation: CachedOperation): void {
     operation.client.operations.delete(operation.sequence);
     this.#operations -= 1;
-    if (operation.form === FORM.result) this.#drop(operation);
+    if (operation.form === RESULT_FORM.result) this.#evictResult(operation);
   }
 
-  #drop(operation: KeptOperation): void {
+  #evictResult(operation: CachedOperation): void {
     this.#results.remove(operation);
     this.#resultBytes -= operation.bytes!.length;
   }
 
-  #forget(client: ClientSession): void {
+  #evictClient(client: ClientSession): void {
     this.#clients.delete(client.id);
-    this.#bySilence.remove(client);
-    for (const operation of client.operations.values()) if (operation.form === FORM.result) this.#drop(operation);
+    this.#lru.remove(client);
+    for (const operation of client.operations.values())
+      if (operation.form === RESULT_FORM.result) this.#evictResult(operation);
     this.#operations -= client.operations.size;
     this.#hash.number(client.id);
     this.#store.delete(clientKey(client.id));
   }
 
-  #touch(client: ClientSession): void {
+  #markDirty(client: ClientSession): void {
     if (client.isDirty) return;
     client.isDirty = true;
     this.#dirty.push(client);
@@ -370,10 +378,10 @@ export class ClientSessions {
 }
 
 /** The result of a new write. */
-export interface Ending {
+export interface WriteCompletion {
   readonly outcome: { readonly ok: true; readonly result: Result } | { readonly ok: false; readonly error: StoreError };
   /** The result is truncated, because it grew too large. */
-  readonly isCut: boolean;
+  readonly isTruncated: boolean;
   /** The revision of the store after the write. */
   readonly revision: number;
 }
@@ -383,23 +391,23 @@ function operationOf(
   sequence: number,
   index: number,
   position: number,
-  ending: Ending,
-): KeptOperation {
-  const { outcome, isCut, revision: at } = ending;
-  let form: Form = FORM.dropped;
+  completion: WriteCompletion,
+): CachedOperation {
+  const { outcome, isTruncated, revision: at } = completion;
+  let form: ResultForm = RESULT_FORM.evicted;
   let bytes: Uint8Array | undefined;
   if (!outcome.ok) {
     const { error } = outcome;
     if (error.outcome !== "applied") {
-      form = FORM.refused;
+      form = RESULT_FORM.rejected;
       bytes = new Uint8Array(encodeError(error));
     }
-  } else if (outcome.result.kind === "put" && outcome.result.prevKv === undefined && !isCut) {
+  } else if (outcome.result.kind === "put" && outcome.result.prevKv === undefined && !isTruncated) {
     // All members must cache the same result. If this member has truncated the result, `prevKv` may be missing only
     // here. The other members then do not cache the result, because it is too large.
-    form = FORM.put;
-  } else if (!isCut && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
-    form = FORM.result;
+    form = RESULT_FORM.put;
+  } else if (!isTruncated && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
+    form = RESULT_FORM.result;
     // A copy, because the encoder reuses its buffer.
     bytes = new Uint8Array(encodeResult(outcome.result));
   }
@@ -408,7 +416,7 @@ function operationOf(
     index,
     position,
     form,
-    revision: form === FORM.refused ? 0 : at,
+    revision: form === RESULT_FORM.rejected ? 0 : at,
     bytes,
     client,
     older: undefined,
@@ -416,15 +424,15 @@ function operationOf(
   };
 }
 
-function answerOf({ form, revision: at, bytes }: KeptOperation): Result {
+function cachedResultOf({ form, revision: at, bytes }: CachedOperation): Result {
   switch (form) {
-    case FORM.put:
+    case RESULT_FORM.put:
       return { kind: "put", revision: revision(at) };
-    case FORM.result:
+    case RESULT_FORM.result:
       return decodeResult(bytes!);
-    case FORM.refused:
+    case RESULT_FORM.rejected:
       throw decodeError(bytes!);
-    case FORM.dropped:
+    case RESULT_FORM.evicted:
       throw new StoreError("RESULT_NOT_KEPT", { outcome: "applied", details: { revision: at } });
   }
 }

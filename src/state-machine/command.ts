@@ -100,7 +100,7 @@ interface Commands extends MembershipCommands, UsersCommands {
 }
 
 /** Requests that go into the log unchanged. */
-export const AS_SENT = [
+export const PASSTHROUGH_KINDS = [
   "put",
   "deleteRange",
   "txn",
@@ -114,7 +114,7 @@ export const AS_SENT = [
   "roleGrantPermission",
   "roleRevokePermission",
 ] as const;
-type AsSent = Extract<Request, { readonly kind: (typeof AS_SENT)[number] }>;
+type PassthroughRequest = Extract<Request, { readonly kind: (typeof PASSTHROUGH_KINDS)[number] }>;
 
 export interface TxnCommand extends TxnRequest {
   /**
@@ -124,9 +124,9 @@ export interface TxnCommand extends TxnRequest {
   readonly maxKeys?: number | undefined;
 }
 
-export type Command = Exclude<AsSent, TxnRequest> | TxnCommand | OfKind<Commands>;
+export type Command = Exclude<PassthroughRequest, TxnRequest> | TxnCommand | OfKind<Commands>;
 export type MembershipCommand = OfKind<MembershipCommands>;
-export type UsersCommand = OfKind<UsersCommands> | Extract<AsSent, AuthRequest>;
+export type UsersCommand = OfKind<UsersCommands> | Extract<PassthroughRequest, AuthRequest>;
 export type PublishCommand = OfKind<Commands, "memberPublish">;
 export type LeaseGrantCommand = OfKind<Commands, "leaseGrant">;
 export type LeaseRevokeCommand = OfKind<Commands, "leaseRevoke">;
@@ -134,9 +134,9 @@ export type LeaseCheckpointCommand = OfKind<Commands, "leaseCheckpoint">;
 export type AlarmCommand = OfKind<Commands, "alarm">;
 export type ClientExpireCommand = OfKind<Commands, "clientExpire">;
 
-const asSent = Object.fromEntries(AS_SENT.map((kind) => [kind, REQUESTS.table[kind]])) as Pick<
+const passthrough = Object.fromEntries(PASSTHROUGH_KINDS.map((kind) => [kind, REQUESTS.table[kind]])) as Pick<
   typeof REQUESTS.table,
-  AsSent["kind"]
+  PassthroughRequest["kind"]
 >;
 const password = { name: text, hash: optional(text) };
 
@@ -145,8 +145,8 @@ const password = { name: text, hash: optional(text) };
  * disk, so never change one.
  */
 export const COMMANDS: Messages<Command> = new Messages<Command>("command", readPut, {
-  ...asSent,
-  txn: [asSent.txn[0], { ...asSent.txn[1], maxKeys: optional(count) }],
+  ...passthrough,
+  txn: [passthrough.txn[0], { ...passthrough.txn[1], maxKeys: optional(count) }],
   memberAdd: [100, { id: member, name: text, peerUrls: listOf(text), clientUrls: listOf(text), isLearner: boolean }],
   memberRemove: [101, { id: member }],
   memberUpdate: [102, { id: member, peerUrls: listOf(text) }],
@@ -185,7 +185,7 @@ export interface Envelope {
   readonly clientId: number;
   readonly sequence: number;
   readonly lowestUnacknowledged: number;
-  /** The user that sent the command, `NOBODY` or `THE_MEMBER`. */
+  /** The user that sent the command, `NOBODY` or `SYSTEM_USER`. */
   readonly user: number;
   readonly command: Command;
 }

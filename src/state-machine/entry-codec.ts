@@ -20,7 +20,7 @@ import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import type { Slab } from "../base/slab.ts";
 import { encodeMessage } from "../protocol/codec.ts";
-import { NOBODY, THE_MEMBER } from "../protocol/identity.ts";
+import { ANONYMOUS, SYSTEM_USER } from "../protocol/identity.ts";
 import { MsgpackReader, UnknownError } from "../protocol/msgpack.ts";
 import type { RequestOp } from "../protocol/requests.ts";
 import type { Command, Envelope } from "./command.ts";
@@ -28,12 +28,12 @@ import { COMMANDS } from "./command.ts";
 
 const ONE = 1;
 const GROUP = 2;
-const GROUP_HEAD_BYTES = 5;
+const GROUP_HEADER_BYTES = 5;
 
 const HAS_CLIENT = 1;
 const HAS_USER = 2;
 const BY_MEMBER = 4;
-const HEAD_BYTES = 26;
+const HEADER_BYTES = 26;
 const CLIENT_BYTES = 24;
 const USER_BYTES = 8;
 
@@ -42,15 +42,15 @@ export const GROUP_REQUESTS_MAX = 2_048;
 /** The maximum size of a group, in bytes. */
 export const GROUP_BYTES_MAX: number = 1 << 20;
 /** From this length on, a separate entry costs less than a copy into a group. */
-const ALONE_BYTES = 16 << 10;
+const UNBATCHED_BYTES_MIN = 16 << 10;
 
 /**
  * Whether a command may be batched into one entry with others. `bytes` is the length of its envelope. The callers of
  * the other commands wait until the whole entry is applied. So the command must be quick, and write no more than its
  * own length.
  */
-export function mayShare(command: Command | RequestOp, bytes: number): boolean {
-  if (bytes >= ALONE_BYTES) return false;
+export function canBatch(command: Command | RequestOp, bytes: number): boolean {
+  if (bytes >= UNBATCHED_BYTES_MIN) return false;
   switch (command.kind) {
     case "range":
       return command.rangeEnd === undefined;
@@ -63,26 +63,26 @@ export function mayShare(command: Command | RequestOp, bytes: number): boolean {
     case "txn":
       return (
         command.compare.every(({ rangeEnd }) => rangeEnd === undefined) &&
-        command.success.every((op) => mayShare(op, bytes)) &&
-        command.failure.every((op) => mayShare(op, bytes))
+        command.success.every((op) => canBatch(op, bytes)) &&
+        command.failure.every((op) => canBatch(op, bytes))
       );
     default:
       return false;
   }
 }
 
-function headBytes(flags: number): number {
-  return HEAD_BYTES + (flags & HAS_CLIENT ? CLIENT_BYTES : 0) + (flags & HAS_USER ? USER_BYTES : 0);
+function headerBytes(flags: number): number {
+  return HEADER_BYTES + (flags & HAS_CLIENT ? CLIENT_BYTES : 0) + (flags & HAS_USER ? USER_BYTES : 0);
 }
 
 /** `request`: the command as the client encoded it, if a client sent it. */
 export function encodeEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): Uint8Array {
   const body = request ?? encodeMessage(COMMANDS, envelope.command);
   const { clientId, user } = envelope;
-  const userFlag = user === NOBODY ? 0 : user === THE_MEMBER ? BY_MEMBER : HAS_USER;
+  const userFlag = user === ANONYMOUS ? 0 : user === SYSTEM_USER ? BY_MEMBER : HAS_USER;
   const flags = (clientId === 0 ? 0 : HAS_CLIENT) | userFlag;
-  const head = headBytes(flags);
-  const data = slab === undefined ? new Uint8Array(head + body.length) : slab.cut(head + body.length);
+  const head = headerBytes(flags);
+  const data = slab === undefined ? new Uint8Array(head + body.length) : slab.allocate(head + body.length);
   const writer = new ByteWriter(data);
   writer.u8(ONE);
   writer.u8(flags);
@@ -122,7 +122,7 @@ export function sealEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Arr
 }
 
 function readCommand(data: Uint8Array): Command {
-  const reader = new MsgpackReader(data, headBytes(data[1]!), true);
+  const reader = new MsgpackReader(data, headerBytes(data[1]!), true);
   const command = COMMANDS.read(reader);
   reader.end();
   return command;
@@ -143,7 +143,7 @@ export function decodeEnvelope(bytes: Uint8Array): Envelope {
       clientId: hasClient ? reader.counter() : 0,
       sequence: hasClient ? reader.counter() : 0,
       lowestUnacknowledged: hasClient ? reader.counter() : 0,
-      user: flags & HAS_USER ? reader.counter() : flags & BY_MEMBER ? THE_MEMBER : NOBODY,
+      user: flags & HAS_USER ? reader.counter() : flags & BY_MEMBER ? SYSTEM_USER : ANONYMOUS,
       command: readCommand(bytes),
     };
   } catch (error) {
@@ -163,7 +163,7 @@ function tooNew(what: string): StoreError {
  */
 export function revokedLease(data: Uint8Array): LeaseId | undefined {
   // The command is an array: its length comes first, then the number of its kind.
-  const kind = headBytes(data[1]!) + 1;
+  const kind = headerBytes(data[1]!) + 1;
   if (data[0] !== ONE || data[kind] !== COMMANDS.numbers.leaseRevoke) return undefined;
   const { command } = decodeEnvelope(data);
   return command.kind === "leaseRevoke" ? command.id : undefined;
@@ -173,12 +173,12 @@ export function revokedLease(data: Uint8Array): LeaseId | undefined {
 export function encodeEntry(envelopes: readonly Uint8Array[], slab: Slab): Uint8Array {
   const [only] = envelopes;
   if (envelopes.length === 1) return slab.keep(only!);
-  let size = GROUP_HEAD_BYTES;
+  let size = GROUP_HEADER_BYTES;
   for (const { length } of envelopes) size += 4 + length;
-  const bytes = slab.cut(size);
+  const bytes = slab.allocate(size);
   bytes[0] = GROUP;
   put32(bytes, 1, envelopes.length);
-  let at = GROUP_HEAD_BYTES;
+  let at = GROUP_HEADER_BYTES;
   for (const envelope of envelopes) {
     put32(bytes, at, envelope.length);
     bytes.set(envelope, at + 4);
@@ -200,5 +200,5 @@ export function decodeEntry(data: Uint8Array): readonly Envelope[] {
 
 /** The number of requests in an entry, without decoding it. A configuration change has one, in its own format. */
 export function requestsIn({ kind, data }: { readonly kind: string; readonly data: Uint8Array }): number {
-  return kind === "normal" && data[0] === GROUP && data.length >= GROUP_HEAD_BYTES ? get32(data, 1) : 1;
+  return kind === "normal" && data[0] === GROUP && data.length >= GROUP_HEADER_BYTES ? get32(data, 1) : 1;
 }

@@ -31,8 +31,8 @@ export class MemberStore {
   }
 
   /** Replaces the records that came from this member's options. From now on, all records come from the log. */
-  begin(founders: readonly Member[]): void {
-    for (const member of founders) this.#save({ kind: "member", member });
+  bootstrap(initialMembers: readonly Member[]): void {
+    for (const member of initialMembers) this.#save({ kind: "member", member });
   }
 
   /** Sorted by id, ascending. */
@@ -51,7 +51,7 @@ export class MemberStore {
         const { id, name, peerUrls, clientUrls, isLearner } = command;
         if (this.removed.has(id)) throw new StoreError("MEMBER_NOT_FOUND");
         if (this.#byId.has(id)) throw new StoreError("MEMBER_EXISTS");
-        this.#requireFree(peerUrls, undefined);
+        this.#requireUnusedUrls(peerUrls, undefined);
         if (isLearner && this.list().filter((member) => member.isLearner).length >= LEARNERS_MAX) {
           throw new StoreError("TOO_MANY_LEARNERS");
         }
@@ -66,7 +66,7 @@ export class MemberStore {
         return undefined;
       case "memberUpdate": {
         const member = this.#require(command.id);
-        this.#requireFree(command.peerUrls, command.id);
+        this.#requireUnusedUrls(command.peerUrls, command.id);
         this.#save({ kind: "member", member: { ...member, peerUrls: command.peerUrls } });
         return undefined;
       }
@@ -92,7 +92,7 @@ export class MemberStore {
     return member;
   }
 
-  #requireFree(peerUrls: readonly string[], except: MemberId | undefined): void {
+  #requireUnusedUrls(peerUrls: readonly string[], except: MemberId | undefined): void {
     for (const { id, peerUrls: used } of this.#byId.values()) {
       if (id !== except && used.some((url) => peerUrls.includes(url))) throw new StoreError("PEER_URL_EXISTS");
     }

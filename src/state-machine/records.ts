@@ -3,10 +3,10 @@
  * with its format version. Integers are big-endian.
  */
 import { ByteReader, ByteWriter, encode } from "../base/binary.ts";
-import { copyBytes, EMPTY, get32, LONG_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
+import { copyBytes, EMPTY, get32, LARGE_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { alarmedId, type ClusterId, clusterId, type LeaseId, type MemberId, NO_LEASE, revision } from "../base/ids.ts";
-import { LongRecord, type RevisionRecord } from "../base/large-record.ts";
+import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { Slab } from "../base/slab.ts";
 import type { Change } from "../kv/history.ts";
 import { type RecordStore, tombstoneOf } from "../kv/store.ts";
@@ -25,7 +25,7 @@ const HAS_LEASE = 0x02;
 /** Only for tombstones: the key's lease had expired. */
 const EXPIRED = 0x04;
 /** The bytes of a put's record besides its key, its value and its lease. */
-const PUT_HEAD_BYTES = 21;
+const PUT_HEADER_BYTES = 21;
 
 const MEMBER_FORMAT = 1;
 const LEASE_FORMAT = 1;
@@ -39,14 +39,14 @@ const CLIENT_FORMAT = 1;
 export const META_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 0);
 /**
  * The revision up to which this member has removed compacted records. It differs between members, so it is not in
- * `MachineMeta`.
+ * `StateMachineMeta`.
  */
 export const COMPACTED_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 1);
 
 /** The id of the cluster, from the first entry of its log. */
 export const CLUSTER_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 2);
 
-export interface MachineMeta {
+export interface StateMachineMeta {
   /**
    * The store's revision. The records do not always show it, because a compaction may have removed the newest one
    * (B52).
@@ -80,8 +80,8 @@ export interface RecordHead {
 export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array {
   const hasLease = kv.lease !== NO_LEASE;
   const keyLength = kv.key.length;
-  const size = at + PUT_HEAD_BYTES + keyLength + (hasLease ? 8 : 0) + kv.value.length;
-  const bytes = slab === undefined ? new Uint8Array(size) : slab.cut(size);
+  const size = at + PUT_HEADER_BYTES + keyLength + (hasLease ? 8 : 0) + kv.value.length;
+  const bytes = slab === undefined ? new Uint8Array(size) : slab.allocate(size);
   bytes[at] = REVISION_FORMAT | (hasLease ? HAS_LEASE : 0);
   put32(bytes, at + 1, keyLength);
   bytes.set(kv.key, at + 5);
@@ -100,7 +100,7 @@ export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array
 /** The record begins at `at`. */
 export function encodeTombstone(key: Uint8Array, expired: boolean = false, at: number = 0, slab?: Slab): Uint8Array {
   const size = at + 5 + key.length;
-  const bytes = slab === undefined ? new Uint8Array(size) : slab.cut(size);
+  const bytes = slab === undefined ? new Uint8Array(size) : slab.allocate(size);
   bytes[at] = REVISION_FORMAT | TOMBSTONE | (expired ? EXPIRED : 0);
   put32(bytes, at + 1, key.length);
   bytes.set(key, at + 5);
@@ -112,8 +112,8 @@ export function encodeTombstone(key: Uint8Array, expired: boolean = false, at: n
  * a copy.
  */
 export function decodeRevision(main: number, record: RevisionRecord, at: number = 0, known?: Uint8Array): Change {
-  const isLong = record instanceof LongRecord;
-  const bytes = isLong ? record.head : record;
+  const isLarge = record instanceof LargeRecord;
+  const bytes = isLarge ? record.head : record;
   const end = endOfKey(bytes, at);
   const key = known ?? bytes.subarray(at + 5, end);
   const head = bytes[at]!;
@@ -122,8 +122,8 @@ export function decodeRevision(main: number, record: RevisionRecord, at: number 
     return tombstoneOf(key, revision(main), (head & EXPIRED) !== 0);
   }
   const valueAt = valueAtOf(bytes, at, end);
-  const from = isLong ? record.value : record;
-  const start = isLong ? 0 : valueAt;
+  const from = isLarge ? record.value : record;
+  const start = isLarge ? 0 : valueAt;
   return {
     key,
     createRevision: revision(counterAt(bytes, end)),
@@ -161,14 +161,14 @@ export class PackedPut implements PackedKeyValue {
 
   write(to: MsgpackWriter): void {
     const record = this.#record;
-    const isLong = record instanceof LongRecord;
-    const bytes = isLong ? record.head : record;
+    const isLarge = record instanceof LargeRecord;
+    const bytes = isLarge ? record.head : record;
     const end = endOfKey(bytes, HEADROOM);
     const valueAt = valueAtOf(bytes, HEADROOM, end);
     const [create, version] = [counterAt(bytes, end), counterAt(bytes, end + 8)];
     const lease = leaseAt(bytes, end, valueAt);
-    const value = isLong ? record.value : record;
-    to.keyValue(bytes, HEADROOM + 5, end, create, this.#main, version, value, isLong ? 0 : valueAt, lease);
+    const value = isLarge ? record.value : record;
+    to.keyValue(bytes, HEADROOM + 5, end, create, this.#main, version, value, isLarge ? 0 : valueAt, lease);
   }
 
   unpack(): KeyValue {
@@ -260,9 +260,9 @@ export class StateRecords implements RecordStore {
 
   put(key: number, kv: KeyValue, sub: number): RevisionRecord {
     const { value } = kv;
-    const isLong = value.length >= LONG_VALUE;
-    const bytes = encodePut(isLong ? { ...kv, value: EMPTY } : kv, HEADROOM, this.#slab);
-    const record = isLong ? new LongRecord(bytes, value, this.#store.checksum(value)) : bytes;
+    const isLarge = value.length >= LARGE_VALUE;
+    const bytes = encodePut(isLarge ? { ...kv, value: EMPTY } : kv, HEADROOM, this.#slab);
+    const record = isLarge ? new LargeRecord(bytes, value, this.#store.checksum(value)) : bytes;
     this.#write(kv.modRevision, sub, record);
     if (kv.lease !== NO_LEASE) this.#lessor.attach(key, kv.lease);
     else this.#lessor.detach(key);
@@ -282,7 +282,7 @@ export class StateRecords implements RecordStore {
   }
 
   contentBytes(bytes: number, isLeased: boolean): number {
-    return bytes - HEADROOM - PUT_HEAD_BYTES - (isLeased ? 8 : 0);
+    return bytes - HEADROOM - PUT_HEADER_BYTES - (isLeased ? 8 : 0);
   }
 
   drop(main: number, sub: number, bytes: number): void {
@@ -292,7 +292,7 @@ export class StateRecords implements RecordStore {
   #write(main: number, sub: number, record: RevisionRecord): void {
     this.#hash.number(main);
     this.#hash.word(sub);
-    if (record instanceof LongRecord) {
+    if (record instanceof LargeRecord) {
       this.#hash.bytes(record.head, HEADROOM);
       this.#hash.word(record.crc);
     } else this.#hash.bytes(record, HEADROOM);
@@ -379,17 +379,23 @@ export function decodeAlarm(key: Uint8Array, bytes: Uint8Array): Alarm {
 }
 
 /** The form in which the result of a client's write is cached. The numbers are on disk: only append. */
-export const FORM = {
+export const RESULT_FORM = {
   /** A put whose result is only its revision. */
   put: 1,
   result: 2,
   /** The write was rejected. A retry must get the same error. */
-  refused: 3,
+  rejected: 3,
   /** The write was applied, but its result was too large or has been evicted. */
-  dropped: 4,
+  evicted: 4,
 } as const;
-export type Form = (typeof FORM)[keyof typeof FORM];
-const FORMS: readonly (Form | undefined)[] = [undefined, FORM.put, FORM.result, FORM.refused, FORM.dropped];
+export type ResultForm = (typeof RESULT_FORM)[keyof typeof RESULT_FORM];
+const RESULT_FORMS: readonly (ResultForm | undefined)[] = [
+  undefined,
+  RESULT_FORM.put,
+  RESULT_FORM.result,
+  RESULT_FORM.rejected,
+  RESULT_FORM.evicted,
+];
 /** One write of a client, as the state stores it. */
 export interface OperationRecord {
   readonly sequence: number;
@@ -397,7 +403,7 @@ export interface OperationRecord {
   readonly index: number;
   /** The position of the request within that entry. */
   readonly position: number;
-  readonly form: Form;
+  readonly form: ResultForm;
   /** 0 for a rejected write. */
   readonly revision: number;
   /** Set for a result or an error. */
@@ -473,14 +479,14 @@ export function decodeClient(key: Uint8Array, bytes: Uint8Array): ClientRecord {
 
 function readOperation(reader: ByteReader): OperationRecord {
   const [sequence, index, position] = [reader.counter(), reader.counter(), reader.u16()];
-  const form = reader.choice(FORMS, "form");
+  const form = reader.choice(RESULT_FORMS, "form");
   const revision = reader.counter();
-  const hasBytes = form === FORM.result || form === FORM.refused;
+  const hasBytes = form === RESULT_FORM.result || form === RESULT_FORM.rejected;
   return { sequence, index, position, form, revision, bytes: hasBytes ? reader.bytes().slice() : undefined };
 }
 
 /** version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes */
-export function encodeMeta(meta: MachineMeta): Uint8Array {
+export function encodeMeta(meta: StateMachineMeta): Uint8Array {
   const writer = new ByteWriter(new Uint8Array(25));
   writer.u8(META_FORMAT);
   writer.counter(meta.revision);
@@ -490,7 +496,7 @@ export function encodeMeta(meta: MachineMeta): Uint8Array {
   return writer.finish();
 }
 
-export function decodeMeta(bytes: Uint8Array): MachineMeta {
+export function decodeMeta(bytes: Uint8Array): StateMachineMeta {
   return decode("machine", META_FORMAT, bytes, (reader) => ({
     revision: reader.counter(),
     compactRevision: reader.counter() - 1,

@@ -14,17 +14,17 @@ import {
   type Revision,
   type Term,
 } from "../base/ids.ts";
-import { level } from "../kv/children.ts";
+import { listChildren } from "../kv/children.ts";
 import { Compactor } from "../kv/compaction.ts";
 import { type HashCursor, hashKv, hashRevision } from "../kv/hash-kv.ts";
 import type { Change } from "../kv/history.ts";
 import { KeyIndex, NO_KEY } from "../kv/key-index.ts";
-import { ANSWER_BYTES_MAX, NOTHING, ResultRoom, UNBOUNDED } from "../kv/result-limit.ts";
+import { NO_RESULT, RESPONSE_BYTES_MAX, ResultLimit, UNBOUNDED } from "../kv/result-limit.ts";
 import { Store } from "../kv/store.ts";
 import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
 import { runTxn } from "../kv/txn.ts";
-import { Lessor, LessorLoader, LOADED_AT_ONCE, type LoadedLeases } from "../lease/lessor.ts";
-import { levelSpan } from "../protocol/folders.ts";
+import { KEYS_PER_SLICE, Lessor, LessorLoader, type LoadedLeases } from "../lease/lessor.ts";
+import { childrenSpan } from "../protocol/folders.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isOneKey } from "../protocol/range.ts";
 import type { ChildrenRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
@@ -61,11 +61,11 @@ import {
   encodeCompacted,
   encodeMember,
   encodeMeta,
-  type MachineMeta,
   META_KEY,
   type MemberRecord,
   memberKey,
   StateLeases,
+  type StateMachineMeta,
   StateRecords,
 } from "./records.ts";
 import { StateHash } from "./state-hash.ts";
@@ -77,21 +77,21 @@ const HISTORY_BYTES = 8 << 20;
 const TXN_RESULT_BYTES = 32 << 20;
 
 /** Far more entries than are applied while members exchange their state hashes. */
-const MARKED_EVERY = 4_096;
+const HASH_CHECKPOINT_INTERVAL = 4_096;
 /** Revision 1, never compacted, nothing hashed. */
-const EMPTY_META: MachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
+const EMPTY_META: StateMachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
 
-export interface MachineOptions {
+export interface StateMachineOptions {
   readonly store: StateStore;
   /** The last entry that `store` contains. */
   readonly applied: { readonly index: LogIndex; readonly term: Term };
-  /** Memory limit of `Machine.history`, in bytes. Default 8 MiB. */
+  /** Memory limit of `StateMachine.history`, in bytes. Default 8 MiB. */
   readonly historyBytes?: number | undefined;
   /** Only tests set these limits, because they must be the same on all members. */
   readonly clientSessionLimits?: ClientSessionLimits | undefined;
 }
 
-export interface MachineEntry {
+export interface StateMachineEntry {
   readonly index: LogIndex;
   readonly term: Term;
   /** Empty in the no-op entry that a new leader appends. */
@@ -102,7 +102,7 @@ export interface MachineEntry {
    * Whether a caller on this member waits for the result. Without a caller, results are built only for writes with a
    * sequence number.
    */
-  readonly wanted: (envelope: Envelope) => boolean;
+  readonly isAwaited: (envelope: Envelope) => boolean;
 }
 
 /**
@@ -137,7 +137,7 @@ export interface HashKvRead extends SlicedRead<HashKvResult> {
   readonly cursor: HashCursor;
 }
 
-export interface MachineMetrics extends Readonly<OperationCounts> {
+export interface StateMachineMetrics extends Readonly<OperationCounts> {
   /** Keys that exist now. */
   readonly keys: number;
   /** Memory of all keys, including deleted ones until a compaction removes them. */
@@ -153,7 +153,7 @@ export function memberRecords(members: readonly Member[]): (readonly [key: Uint8
 }
 
 /** Rebuilds the state machine from the persisted records, which must come in key order. */
-export class MachineLoader {
+export class StateMachineLoader {
   readonly #keys: KeyIndex;
   #liveKeys = 0;
   readonly #members: MemberRecord[] = [];
@@ -161,10 +161,10 @@ export class MachineLoader {
   readonly #leases = new LessorLoader();
   readonly #clients: ClientRecord[] = [];
   readonly #users: UsersRecord[] = [];
-  #meta: MachineMeta = EMPTY_META;
+  #meta: StateMachineMeta = EMPTY_META;
   #compacted = -1;
   #clusterId: ClusterId = NO_CLUSTER;
-  #highest = 0;
+  #highestRevision = 0;
 
   /** `seed`: 8 random bytes for the hash table of keys. */
   constructor(seed: Uint8Array) {
@@ -185,7 +185,7 @@ export class MachineLoader {
         else if (keys.isLive(number)) this.#liveKeys -= 1;
         keys.append(number, main, sub, create, version, HEADROOM + value.length, lease !== NO_LEASE);
         if (version !== 0) this.#liveKeys += 1;
-        if (main > this.#highest) this.#highest = main;
+        if (main > this.#highestRevision) this.#highestRevision = main;
         this.#leases.key(number, lease);
         break;
       }
@@ -212,20 +212,20 @@ export class MachineLoader {
     }
   }
 
-  finish(options: MachineOptions): Machine {
-    return this.finishInSlices(options, { left: Infinity }).next().value as Machine;
+  finish(options: StateMachineOptions): StateMachine {
+    return this.finishInSlices(options, { left: Infinity }).next().value as StateMachine;
   }
 
   /** Time-sliced, because a million keys take seconds. */
-  *finishInSlices(options: MachineOptions, budget: Budget): Slices<Machine> {
-    const leases = yield* this.#joinLeases(budget);
+  *finishInSlices(options: StateMachineOptions, budget: Budget): Slices<StateMachine> {
+    const leases = yield* this.#attachLeases(budget);
     const clientSessions = yield* loadClientSessions(this.#clients, budget);
-    if (this.#highest > this.#meta.revision) {
+    if (this.#highestRevision > this.#meta.revision) {
       throw new StoreError("STATE_CORRUPT", {
-        message: `quorate: the state database is damaged: it has revision ${this.#highest}, but should end at ${this.#meta.revision}`,
+        message: `quorate: the state database is damaged: it has revision ${this.#highestRevision}, but should end at ${this.#meta.revision}`,
       });
     }
-    return new Machine(options, {
+    return new StateMachine(options, {
       keys: this.#keys,
       liveKeys: this.#liveKeys,
       leases,
@@ -239,12 +239,12 @@ export class MachineLoader {
     });
   }
 
-  *#joinLeases(budget: Budget): Slices<LoadedLeases> {
-    const work = this.#leases.finishing();
+  *#attachLeases(budget: Budget): Slices<LoadedLeases> {
+    const work = this.#leases.finishInSlices();
     for (;;) {
       const { done, value } = work.next();
       if (done === true) return value;
-      budget.left -= LOADED_AT_ONCE;
+      budget.left -= KEYS_PER_SLICE;
       if (budget.left <= 0) yield;
     }
   }
@@ -255,7 +255,7 @@ interface LoadedState {
   readonly keys: KeyIndex;
   readonly liveKeys: number;
   readonly leases: LoadedLeases;
-  readonly meta: MachineMeta;
+  readonly meta: StateMachineMeta;
   readonly compacted: number;
   readonly clusterId: ClusterId;
   readonly members: readonly MemberRecord[];
@@ -264,7 +264,7 @@ interface LoadedState {
   readonly users: readonly UsersRecord[];
 }
 
-export class Machine {
+export class StateMachine {
   readonly #backend: StateStore;
   readonly #records: StateRecords;
   /** Watches use it too, but only read and pin revisions. */
@@ -300,14 +300,14 @@ export class Machine {
   /** The state hash after the last applied entry. */
   #hashA: number;
   #hashB: number;
-  #current: MachineEntry | undefined;
+  #current: StateMachineEntry | undefined;
   /** The requests of the current entry. */
   #envelopes: readonly Envelope[] = [];
   /** The position of the request that is being applied. */
   #position = 0;
   #slices: Slices<Result> | undefined;
   /** The size limit for the result of the current request. */
-  #room: ResultRoom = NOTHING;
+  #resultLimit: ResultLimit = NO_RESULT;
   #isFresh = false;
   /**
    * The user may not run the request. The client session does not cache this rejection, so the client can authenticate
@@ -315,7 +315,7 @@ export class Machine {
    */
   #isDenied = false;
 
-  constructor(options: MachineOptions, loaded: LoadedState) {
+  constructor(options: StateMachineOptions, loaded: LoadedState) {
     const { meta } = loaded;
     this.#backend = options.store;
     this.#applied = options.applied;
@@ -359,7 +359,7 @@ export class Machine {
       clientSessions: this.clientSessions,
       users: this.users,
       leaseExists: (id) => this.lessor.lookup(id) !== undefined,
-      begin: (id, founders) => this.#begin(id, founders),
+      bootstrap: (id, initialMembers) => this.#bootstrap(id, initialMembers),
       counts: this.#counts,
     };
   }
@@ -400,9 +400,9 @@ export class Machine {
   /**
    * `stateHash` after the last entry whose index is a multiple of 4,096, so that members can compare it under load too.
    */
-  marked: { readonly index: number; readonly hash: string } | undefined;
+  hashCheckpoint: { readonly index: number; readonly hash: string } | undefined;
 
-  get metrics(): MachineMetrics {
+  get metrics(): StateMachineMetrics {
     const { liveKeys: keys, keyBytes } = this.store;
     return { keys, keyBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
   }
@@ -421,12 +421,12 @@ export class Machine {
    * Starts to apply the next entry. The previous one must be finished. The bytes of the entry must not change. Throws
    * `FORMAT_TOO_NEW` if a newer release wrote it.
    */
-  begin(entry: MachineEntry): void {
+  begin(entry: StateMachineEntry): void {
     if (this.#current !== undefined) fail("machine-order", `entry ${entry.index} begins inside ${this.#current.index}`);
     if (entry.index !== this.#applied.index + 1) {
       fail("machine-order", `entry ${entry.index} comes after ${this.#applied.index}`);
     }
-    this.#envelopes = entry.data.length === 0 ? [] : (entry.envelopes ?? decoded(entry));
+    this.#envelopes = entry.data.length === 0 ? [] : (entry.envelopes ?? decodeOrFail(entry));
     this.#position = 0;
     this.#current = entry;
   }
@@ -446,7 +446,7 @@ export class Machine {
       if (result === undefined) return undefined;
     } catch (thrown) {
       // Any other error, such as a corrupt record, must stop the member.
-      if (!(thrown instanceof StoreError) || !REFUSALS.has(thrown.code)) throw thrown;
+      if (!(thrown instanceof StoreError) || !COMMAND_ERRORS.has(thrown.code)) throw thrown;
       error = thrown;
     }
     return this.#finish(entry, error === undefined ? { ok: true, result: result! } : { ok: false, error });
@@ -456,8 +456,8 @@ export class Machine {
     if (this.#slices === undefined) {
       const envelope = this.#envelopes[this.#position];
       if (envelope === undefined) return { kind: "members", members: this.#members.list() };
-      const { index, term, wanted } = this.#current!;
-      const denied = this.users.isOn ? this.access.refusal(envelope.user, envelope.command) : undefined;
+      const { index, term, isAwaited: wanted } = this.#current!;
+      const denied = this.users.isEnabled ? this.access.authorize(envelope.user, envelope.command) : undefined;
       if (denied !== undefined) {
         this.#isDenied = true;
         throw denied;
@@ -465,29 +465,29 @@ export class Machine {
       if (envelope.clientId !== 0) {
         const { clientId, user } = envelope;
         // Only the user that registered the client may use its session, or change it.
-        this.#isDenied = this.users.isOn && this.clientSessions.userOf(clientId) !== user;
+        this.#isDenied = this.users.isEnabled && this.clientSessions.userOf(clientId) !== user;
         if (this.#isDenied) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
-        const known = this.clientSessions.known(envelope);
-        if (known !== undefined) return known;
+        const cached = this.clientSessions.lookup(envelope);
+        if (cached !== undefined) return cached;
         this.#isFresh = true;
       }
-      this.#room = roomFor(envelope, wanted(envelope));
-      const started = startCommand(this.#context, envelope, index, term, this.#room, this.budget);
+      this.#resultLimit = resultLimitFor(envelope, wanted(envelope));
+      const started = startCommand(this.#context, envelope, index, term, this.#resultLimit, this.budget);
       if ("result" in started) return started.result;
       this.#slices = started.slices;
     }
     return runSlice(this.#slices, this.budget, budget);
   }
 
-  #finish(entry: MachineEntry, outcome: Applied["outcome"]): Applied {
+  #finish(entry: StateMachineEntry, outcome: Applied["outcome"]): Applied {
     const { index, term } = entry;
     const position = this.#position;
     const envelope = this.#envelopes[position];
     const isLast = position + 1 >= this.#envelopes.length;
     const hash = this.#hash;
     if (envelope !== undefined && envelope.clientId !== 0 && !this.#isDenied) {
-      const ending = { outcome, isCut: this.#room.exceeded, revision: this.store.revision };
-      this.clientSessions.applied(envelope, index, position, this.#isFresh ? ending : undefined);
+      const completion = { outcome, isTruncated: this.#resultLimit.exceeded, revision: this.store.revision };
+      this.clientSessions.applied(envelope, index, position, this.#isFresh ? completion : undefined);
     }
     // A rejected request changes the hash too. So a member that missed the request has a different hash.
     hash.number(index);
@@ -498,7 +498,7 @@ export class Machine {
     // An applied request counts as a success even if it has an error, because other members may not have this error.
     hash.word(outcome.ok || outcome.error.outcome === "applied" ? 0 : 1);
     this.#slices = undefined;
-    this.#room = NOTHING;
+    this.#resultLimit = NO_RESULT;
     this.#isFresh = false;
     this.#isDenied = false;
     this.#position += 1;
@@ -508,7 +508,7 @@ export class Machine {
       this.#applied = { index, term };
       this.#current = undefined;
       this.#envelopes = [];
-      if (index % MARKED_EVERY === 0) this.marked = { index, hash: this.stateHash };
+      if (index % HASH_CHECKPOINT_INTERVAL === 0) this.hashCheckpoint = { index, hash: this.stateHash };
     }
     return { index, term, position, isLast, envelope, outcome };
   }
@@ -535,8 +535,12 @@ export class Machine {
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    const room = new ResultRoom(ANSWER_BYTES_MAX, true);
-    return read(store.pin(at), (budget) => whole(room, store.range(request, at, current, budget, room)), room);
+    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, true);
+    return slicedRead(
+      store.pin(at),
+      (budget) => requireComplete(resultLimit, store.range(request, at, current, budget, resultLimit)),
+      resultLimit,
+    );
   }
 
   /**
@@ -548,8 +552,8 @@ export class Machine {
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    const spans = this.access.readable(user, levelSpan(request));
-    return read(store.pin(at), (budget) => level(store, request, at, current, spans, budget));
+    const spans = this.access.readable(user, childrenSpan(request));
+    return slicedRead(store.pin(at), (budget) => listChildren(store, request, at, current, spans, budget));
   }
 
   /** Starts a read-only transaction at the current revision. `step` throws its errors. */
@@ -559,10 +563,10 @@ export class Machine {
     this.#counts.txns += 1;
     const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
     const { leaseExists } = this.#context;
-    const room = new ResultRoom(ANSWER_BYTES_MAX);
+    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX);
     const start = (budget: Budget): Slices<TxnResult> =>
-      runTxn(store, request, { kind: "read", at }, leaseExists, budget, room);
-    return read(store.pin(lowest), (budget) => whole(room, start(budget)), room);
+      runTxn(store, request, { kind: "read", at }, leaseExists, budget, resultLimit);
+    return slicedRead(store.pin(lowest), (budget) => requireComplete(resultLimit, start(budget)), resultLimit);
   }
 
   /**
@@ -573,19 +577,19 @@ export class Machine {
     const at = hashRevision(store, revision);
     const cursor: HashCursor = { next: undefined };
     return Object.assign(
-      read(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)),
+      slicedRead(store.pin(store.compactRevision), (budget) => hashKv(store, at, budget, cursor)),
       { cursor },
     );
   }
 
-  #begin(id: ClusterId, founders: readonly Member[]): void {
+  #bootstrap(id: ClusterId, initialMembers: readonly Member[]): void {
     // An earlier leader may have bootstrapped the cluster, and lost its leadership before any member knew that.
     if (this.clusterId !== NO_CLUSTER) return;
     this.clusterId = id;
     const record = encodeCluster(id);
     this.#backend.write(CLUSTER_KEY, record);
     this.#hash.bytes(record);
-    this.#members.begin(founders);
+    this.#members.bootstrap(initialMembers);
   }
 
   /** Call this between two entries, before each flush. */
@@ -611,7 +615,7 @@ export class Machine {
 }
 
 /** The errors with which a command may fail. Any other error while an entry is applied stops the member. */
-export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+export const COMMAND_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "COMPACTED",
   "FUTURE_REVISION",
   "LEASE_NOT_FOUND",
@@ -648,17 +652,17 @@ export const REFUSALS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
  * The size limit for the result of a request on this member. Every member builds the result of a write with a sequence
  * number, because the client may retry the write on any member.
  */
-function roomFor({ clientId, command }: Envelope, wanted: boolean): ResultRoom {
-  if (wanted && command.kind === "txn") return new ResultRoom(TXN_RESULT_BYTES);
-  if (wanted) return command.kind === "deleteRange" ? new ResultRoom(ANSWER_BYTES_MAX, true) : UNBOUNDED;
-  return clientId === 0 ? NOTHING : new ResultRoom(BUILT_BYTES_MAX);
+function resultLimitFor({ clientId, command }: Envelope, isAwaited: boolean): ResultLimit {
+  if (isAwaited && command.kind === "txn") return new ResultLimit(TXN_RESULT_BYTES);
+  if (isAwaited) return command.kind === "deleteRange" ? new ResultLimit(RESPONSE_BYTES_MAX, true) : UNBOUNDED;
+  return clientId === 0 ? NO_RESULT : new ResultLimit(BUILT_BYTES_MAX);
 }
 
 /**
  * If a committed entry cannot be decoded, the member must stop: if it skipped the entry, it would diverge from the
  * others.
  */
-function decoded(entry: MachineEntry): readonly Envelope[] {
+function decodeOrFail(entry: StateMachineEntry): readonly Envelope[] {
   try {
     return decodeEntry(entry.data);
   } catch (cause) {
@@ -673,33 +677,37 @@ function decoded(entry: MachineEntry): readonly Envelope[] {
 
 function lowestRevision(txn: TxnRequest, current: number): number {
   let lowest = current;
-  const look = (ops: readonly RequestOp[]): void => {
+  const visit = (ops: readonly RequestOp[]): void => {
     for (const op of ops) {
       if (op.kind === "txn") {
-        look(op.success);
-        look(op.failure);
+        visit(op.success);
+        visit(op.failure);
       } else if (op.kind === "range" && op.revision !== undefined && op.revision > 0 && op.revision < lowest) {
         lowest = op.revision;
       }
     }
   };
-  look(txn.success);
-  look(txn.failure);
+  visit(txn.success);
+  visit(txn.failure);
   return lowest;
 }
 
 /**
  * Throws `RESPONSE_TOO_LARGE` instead of a response that would break the caller's connection, or exhaust the memory.
  */
-function* whole<R>(room: ResultRoom, slices: Slices<R>): Slices<R> {
+function* requireComplete<R>(resultLimit: ResultLimit, slices: Slices<R>): Slices<R> {
   const result = yield* slices;
-  if (!room.exceeded) return result;
+  if (!resultLimit.exceeded) return result;
   throw new StoreError("RESPONSE_TOO_LARGE", {
-    message: `quorate: the answer is larger than ${ANSWER_BYTES_MAX >>> 20} MiB, the most that a member sends`,
+    message: `quorate: the answer is larger than ${RESPONSE_BYTES_MAX >>> 20} MiB, the most that a member sends`,
   });
 }
 
-function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>, room?: ResultRoom): SlicedRead<R> {
+function slicedRead<R>(
+  unpin: () => void,
+  start: (budget: Budget) => Slices<R>,
+  resultLimit?: ResultLimit,
+): SlicedRead<R> {
   const budget: Budget = { left: 0 };
   const slices = start(budget);
   let open = true;
@@ -716,7 +724,7 @@ function read<R>(unpin: () => void, start: (budget: Budget) => Slices<R>, room?:
       try {
         const result = runSlice(slices, budget, steps);
         sliced.usedSteps = Math.max(1, steps - budget.left);
-        sliced.heldBytes = room?.heldBytes ?? 0;
+        sliced.heldBytes = resultLimit?.heldBytes ?? 0;
         if (result !== undefined) close();
         return result;
       } catch (error) {

@@ -17,11 +17,11 @@ export interface StateStore {
   // `KEY_SPACE.revision`, `main` and `sub`.
   /** Like `read`, but `HEADROOM` bytes come before the value. The bytes belong to the store: do not change them. */
   readRevision(main: number, sub: number): RevisionRecord | undefined;
-  /** Like `readRevision`, but the bytes may end before the value of a `LongRecord`, which saves reading that value. */
+  /** Like `readRevision`, but the bytes may end before the value of a `LargeRecord`, which saves reading that value. */
   readRevisionHead(main: number, sub: number): Uint8Array | undefined;
   /**
    * The revision must be higher than all earlier ones. The record begins with `HEADROOM` bytes for the checksum, and
-   * must not change afterwards. If the value of a `LongRecord` is part of a log entry, it is not written again.
+   * must not change afterwards. If the value of a `LargeRecord` is part of a log entry, it is not written again.
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void;
   checksum(bytes: Uint8Array): number;

@@ -2,12 +2,12 @@
  * Blocks of revisions: consecutive revisions of keys are stored together in one LevelDB record, a *block*
  * (docs/internals/decisions/0022). Each LevelDB record costs time, and its length hardly matters.
  *
- *    block  key    the key of its first revision | `BY_MAIN` or `BY_SUB`, perhaps plus `REFERS`: 1 byte
+ *    block  key    the key of its first revision | `BY_MAIN` or `BY_SUB`, perhaps plus `HAS_POINTERS`: 1 byte
  *           value  checksum: 4 bytes | for each revision, its length: 4 bytes | payload
  *    note   key    the block's key, but in key space 0
  *           value  checksum: 4 bytes | for each revision of the block one bit: 1 if it was dropped
  *
- * A removed revision has the length `GONE` and no payload.
+ * A removed revision has the length `REMOVED` and no payload.
  *
  * A block has no gaps, so a revision is found by counting. Dropped revisions first stay in the block, and are marked in
  * its *note*, a deletion bitmap. When at least half of the stored revisions are dropped, the block is rewritten without
@@ -18,7 +18,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import { tooNew } from "./corruption.ts";
 import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { putRevisionKey, revisionKey } from "./revision-list.ts";
-import { RECORD_CRC_BYTES, roomyRecord, sealInPlace } from "./state-record.ts";
+import { RECORD_CRC_BYTES, sealInPlace, withHeadroom } from "./state-record.ts";
 
 /** The key space of notes. It sorts before the revisions, so that a scan reads the note before its block. */
 const NOTE_SPACE = 0x00;
@@ -27,23 +27,23 @@ const NOTE_SPACE = 0x00;
  */
 const BLOCK_BYTES = 8 << 10;
 /** A revision with a larger record is stored by itself. */
-export const LONG_RECORD: number = BLOCK_BYTES / 4;
+export const LARGE_RECORD: number = BLOCK_BYTES / 4;
 /**
  * Fewer revisions than this are stored one by one, because each block needs an object in memory. But only a block can
  * point into the value log.
  */
-const FEW = 4;
+const BLOCK_REVISIONS_MIN = 4;
 /** Replaces the length of a revision that was removed from its block. */
-const GONE = 0xffff_ffff;
+const REMOVED = 0xffff_ffff;
 /**
  * Added to the length of a revision if its record ends with a pointer into the value log (value-log.ts), not with the
  * value.
  */
-const APART = 0x8000_0000;
+const IN_VALUE_LOG = 0x8000_0000;
 
 /** Whether the value of this revision is in the value log, outside the database. `record` is from a block. */
-export function isApart(record: Uint8Array): boolean {
-  return get32(record, 0) >= APART;
+export function isInValueLog(record: Uint8Array): boolean {
+  return get32(record, 0) >= IN_VALUE_LOG;
 }
 
 /** The step from one revision of a block to the next: the main revision increases by one, or the sub revision does. */
@@ -51,7 +51,7 @@ const BY_MAIN = 1;
 const BY_SUB = 2;
 type Step = typeof BY_MAIN | typeof BY_SUB;
 /** Added to the step in a block's key if values of the block are in the value log. */
-const REFERS = 2;
+const HAS_POINTERS = 2;
 
 /** The metadata of a block that is kept in memory. */
 export class Block {
@@ -59,7 +59,7 @@ export class Block {
   readonly sub: number;
   readonly #step: Step;
   /** Values of this block are in the value log. */
-  readonly refers: boolean;
+  readonly hasPointers: boolean;
   readonly count: number;
   /** The checksum of the stored record. */
   crc = 0;
@@ -68,24 +68,24 @@ export class Block {
   /** One bit for each revision, 1 if it was dropped. `undefined` until one is dropped. */
   #dropped: Uint8Array | undefined;
   /** The number of revisions that are not dropped. */
-  living: number;
+  live: number;
   /** The number and the bytes of dropped revisions that the stored record still holds. */
   dead = 0;
   deadBytes = 0;
 
-  constructor(main: number, sub: number, step: Step, count: number, refers: boolean) {
+  constructor(main: number, sub: number, step: Step, count: number, hasPointers: boolean) {
     this.main = main;
     this.sub = sub;
     this.#step = step;
-    this.refers = refers;
+    this.hasPointers = hasPointers;
     this.count = count;
-    this.living = count;
+    this.live = count;
   }
 
   get key(): Uint8Array {
     const key = new Uint8Array(BLOCK_KEY_BYTES);
     putRevisionKey(key, this.main, this.sub);
-    key[REVISION_KEY_BYTES] = this.#step + (this.refers ? REFERS : 0);
+    key[REVISION_KEY_BYTES] = this.#step + (this.hasPointers ? HAS_POINTERS : 0);
     return key;
   }
 
@@ -97,35 +97,35 @@ export class Block {
 
   /** The record of the note, with headroom for its checksum. */
   get note(): Uint8Array {
-    return roomyRecord(this.#dropped ?? new Uint8Array(0));
+    return withHeadroom(this.#dropped ?? new Uint8Array(0));
   }
 
   /** The slot of a revision in the block. -1 if it is not in this block. */
-  placeOf(main: number, sub: number): number {
+  slotOf(main: number, sub: number): number {
     const byMain = this.#step === BY_MAIN;
     // With `BY_MAIN`, all revisions of a block have the same sub revision. With `BY_SUB`, they have the same main one.
     if (byMain ? sub !== this.sub : main !== this.main) return -1;
-    const place = byMain ? main - this.main : sub - this.sub;
-    return place < this.count ? place : -1;
+    const slot = byMain ? main - this.main : sub - this.sub;
+    return slot < this.count ? slot : -1;
   }
 
-  mainAt(place: number): number {
-    return this.#step === BY_MAIN ? this.main + place : this.main;
+  mainAt(slot: number): number {
+    return this.#step === BY_MAIN ? this.main + slot : this.main;
   }
 
-  subAt(place: number): number {
-    return this.#step === BY_MAIN ? this.sub : this.sub + place;
+  subAt(slot: number): number {
+    return this.#step === BY_MAIN ? this.sub : this.sub + slot;
   }
 
-  isDropped(place: number): boolean {
-    return this.#dropped !== undefined && isSet(this.#dropped, place);
+  isDropped(slot: number): boolean {
+    return this.#dropped !== undefined && isSet(this.#dropped, slot);
   }
 
   /** Marks a revision as dropped. `bytes` is its size, or 0 if the stored block no longer has it. */
-  drop(place: number, bytes: number): void {
+  drop(slot: number, bytes: number): void {
     this.#dropped ??= new Uint8Array(Math.ceil(this.count / 8));
-    this.#dropped[place >>> 3]! |= 1 << (place & 7);
-    this.living -= 1;
+    this.#dropped[slot >>> 3]! |= 1 << (slot & 7);
+    this.live -= 1;
     if (bytes === 0) return;
     this.dead += 1;
     this.deadBytes += bytes;
@@ -135,9 +135,9 @@ export class Block {
   rewritten(stored: Uint8Array): Uint8Array {
     const record = new Uint8Array(stored.length);
     let to = RECORD_CRC_BYTES;
-    eachPlace(stored, (place, from, end) => {
-      if (this.isDropped(place)) {
-        put32(record, to, GONE);
+    forEachSlot(stored, (slot, from, end) => {
+      if (this.isDropped(slot)) {
+        put32(record, to, REMOVED);
         to += RECORD_CRC_BYTES;
       } else {
         record.set(stored.subarray(from, end), to);
@@ -150,27 +150,27 @@ export class Block {
   }
 }
 
-const isSet = (bits: Uint8Array, place: number): boolean => (bits[place >>> 3]! & (1 << (place & 7))) !== 0;
+const isSet = (bits: Uint8Array, slot: number): boolean => (bits[slot >>> 3]! & (1 << (slot & 7))) !== 0;
 
 /** Calls `visit` for each revision in a stored block. Its bytes, `from` to `end`, begin with its length. */
-export function eachPlace(stored: Uint8Array, visit: (place: number, from: number, end: number) => void): void {
-  let place = 0;
-  for (let from = RECORD_CRC_BYTES; from < stored.length; place++) {
+export function forEachSlot(stored: Uint8Array, visit: (slot: number, from: number, end: number) => void): void {
+  let slot = 0;
+  for (let from = RECORD_CRC_BYTES; from < stored.length; slot++) {
     const end = endOf(stored, from);
-    visit(place, from, end);
+    visit(slot, from, end);
     from = end;
   }
 }
 
 function endOf(stored: Uint8Array, from: number): number {
   const length = get32(stored, from);
-  return from + RECORD_CRC_BYTES + (length === GONE ? 0 : length % APART);
+  return from + RECORD_CRC_BYTES + (length === REMOVED ? 0 : length % IN_VALUE_LOG);
 }
 
 /** Returns one revision's record from a stored block. It begins with its length, and not with a checksum. */
-export function recordIn(stored: Uint8Array, place: number): Uint8Array {
+export function recordIn(stored: Uint8Array, slot: number): Uint8Array {
   let from = RECORD_CRC_BYTES;
-  for (let left = place; left > 0; left--) from = endOf(stored, from);
+  for (let left = slot; left > 0; left--) from = endOf(stored, from);
   return stored.subarray(from, endOf(stored, from));
 }
 
@@ -181,7 +181,8 @@ export class Unpacker {
 
   /** Whether this is a block that holds all its values inline, and of which no revision was dropped. */
   isWhole(key: Uint8Array): boolean {
-    if (key[0] !== REVISION_SPACE || key.length !== BLOCK_KEY_BYTES || key[REVISION_KEY_BYTES]! > REFERS) return false;
+    if (key[0] !== REVISION_SPACE || key.length !== BLOCK_KEY_BYTES || key[REVISION_KEY_BYTES]! > HAS_POINTERS)
+      return false;
     return this.#notes.size === 0 || !this.#notes.has(toByteString(key.subarray(1)));
   }
 
@@ -201,23 +202,23 @@ export class Unpacker {
     }
     if (key[0] !== REVISION_SPACE || key.length !== BLOCK_KEY_BYTES) return false;
     const kind = key[REVISION_KEY_BYTES]!;
-    const refers = kind > REFERS;
-    const step = refers ? kind - REFERS : kind;
-    if (step !== BY_MAIN && step !== BY_SUB) throw tooNew("a block of revisions", kind, BY_SUB + REFERS);
+    const hasPointers = kind > HAS_POINTERS;
+    const step = hasPointers ? kind - HAS_POINTERS : kind;
+    if (step !== BY_MAIN && step !== BY_SUB) throw tooNew("a block of revisions", kind, BY_SUB + HAS_POINTERS);
     let count = 0;
-    eachPlace(stored, () => {
+    forEachSlot(stored, () => {
       count += 1;
     });
-    const block = new Block(mainOf(key), get32(key, 9), step, count, refers);
+    const block = new Block(mainOf(key), get32(key, 9), step, count, hasPointers);
     const note = this.#notes.get(toByteString(key.subarray(1)));
     block.crc = get32(stored, 0);
     if (note !== undefined) block.noteCrc = get32(note, 0);
     const dropped = note?.subarray(RECORD_CRC_BYTES);
-    eachPlace(stored, (place, from, end) => {
-      const isGone = get32(stored, from) === GONE;
-      const isDropped = isGone || (dropped !== undefined && isSet(dropped, place));
-      if (isDropped) block.drop(place, isGone ? 0 : REVISION_KEY_BYTES + end - from);
-      if (!isGone) visit(block.mainAt(place), block.subAt(place), stored.subarray(from, end), isDropped);
+    forEachSlot(stored, (slot, from, end) => {
+      const isRemoved = get32(stored, from) === REMOVED;
+      const isDropped = isRemoved || (dropped !== undefined && isSet(dropped, slot));
+      if (isDropped) block.drop(slot, isRemoved ? 0 : REVISION_KEY_BYTES + end - from);
+      if (!isRemoved) visit(block.mainAt(slot), block.subAt(slot), stored.subarray(from, end), isDropped);
     });
     this.blocks.push(block);
     return true;
@@ -236,7 +237,7 @@ export class Packer {
   #sub = 0;
   #step: Step = BY_MAIN;
   #count = 0;
-  #hasApart = false;
+  #hasPointers = false;
 
   /** `write` must copy its arguments. */
   constructor(checksum: Checksum, write: (key: Uint8Array, stored: Uint8Array) => void) {
@@ -245,13 +246,13 @@ export class Packer {
   }
 
   /**
-   * `record` begins with headroom for its checksum. With `apart`, the value is in the value log: `record` ends with a
-   * pointer to it, and must not be longer than `LONG_RECORD`.
+   * `record` begins with headroom for its checksum. With `inValueLog`, the value is in the value log: `record` ends with a
+   * pointer to it, and must not be longer than `LARGE_RECORD`.
    */
-  add(main: number, sub: number, record: Uint8Array, apart: boolean = false): void {
-    if (record.length > LONG_RECORD) {
+  add(main: number, sub: number, record: Uint8Array, inValueLog: boolean = false): void {
+    if (record.length > LARGE_RECORD) {
       this.end();
-      this.#writeAlone(main, sub, record);
+      this.#writeSingle(main, sub, record);
       return;
     }
     if (this.#length + record.length > BLOCK_BYTES || !this.#follows(main, sub)) {
@@ -260,8 +261,8 @@ export class Packer {
       this.#sub = sub;
     }
     this.#bytes.set(record, this.#length);
-    put32(this.#bytes, this.#length, record.length - RECORD_CRC_BYTES + (apart ? APART : 0));
-    this.#hasApart ||= apart;
+    put32(this.#bytes, this.#length, record.length - RECORD_CRC_BYTES + (inValueLog ? IN_VALUE_LOG : 0));
+    this.#hasPointers ||= inValueLog;
     this.#length += record.length;
     this.#count += 1;
   }
@@ -276,10 +277,10 @@ export class Packer {
   /** Writes the revisions buffered so far. */
   end(): void {
     const stored = this.#bytes.subarray(0, this.#length);
-    const block = new Block(this.#main, this.#sub, this.#step, this.#count, this.#hasApart);
-    if (this.#count < FEW && !this.#hasApart) {
-      eachPlace(stored, (place, from, end) =>
-        this.#writeAlone(block.mainAt(place), block.subAt(place), stored.subarray(from, end)),
+    const block = new Block(this.#main, this.#sub, this.#step, this.#count, this.#hasPointers);
+    if (this.#count < BLOCK_REVISIONS_MIN && !this.#hasPointers) {
+      forEachSlot(stored, (slot, from, end) =>
+        this.#writeSingle(block.mainAt(slot), block.subAt(slot), stored.subarray(from, end)),
       );
     } else {
       const { key } = block;
@@ -290,7 +291,7 @@ export class Packer {
     }
     this.#length = RECORD_CRC_BYTES;
     this.#count = 0;
-    this.#hasApart = false;
+    this.#hasPointers = false;
   }
 
   #follows(main: number, sub: number): boolean {
@@ -301,7 +302,7 @@ export class Packer {
     return this.#sub === 0 && sub === 0 && main === this.#main + count;
   }
 
-  #writeAlone(main: number, sub: number, record: Uint8Array): void {
+  #writeSingle(main: number, sub: number, record: Uint8Array): void {
     const key = revisionKey(main, sub);
     sealInPlace(key, record, this.#checksum);
     this.#write(key, record);
@@ -328,7 +329,7 @@ export class Blocks {
       else high = middle;
     }
     const block = all[low - 1];
-    return block !== undefined && block.placeOf(main, sub) >= 0 ? block : undefined;
+    return block !== undefined && block.slotOf(main, sub) >= 0 ? block : undefined;
   }
 
   /** The blocks that may have revisions from `first` to `last`. */

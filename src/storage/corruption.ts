@@ -25,7 +25,7 @@ export function tooNew(what: string, version: number, known: number): StoreError
 }
 
 /** If a disk error reports missing or corrupt files, returns `corrupt(...)` instead. Returns other errors unchanged. */
-export function asDamage(error: unknown, corrupt: typeof walCorrupt, where: string): unknown {
+export function asCorruption(error: unknown, corrupt: typeof walCorrupt, where: string): unknown {
   if (!StoreError.is(error, "DISK_FAILED")) return error;
   const reason = error.details.reason;
   return reason === "missing" || reason === "damaged" ? corrupt(`${where}: ${error.message}`, {}, error) : error;

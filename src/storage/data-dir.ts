@@ -9,9 +9,9 @@ import type { Clock } from "../platform/clock.ts";
 import type { Disk, DiskLock } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { ConfState } from "../raft/membership-types.ts";
-import { asDamage, stateCorrupt, walCorrupt } from "./corruption.ts";
+import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
-import { Values } from "./value-log.ts";
+import { ValueLog } from "./value-log.ts";
 import { neededFrom, type Recovered, recoverWal, Wal } from "./wal.ts";
 import { encodeRecord, type MemberIdentity, recordKey } from "./wal-record.ts";
 import {
@@ -55,7 +55,7 @@ export interface CreateOptions {
   /** The log begins after this entry, as if a snapshot ended there. Default: index 0, term 0. */
   readonly base?: { readonly index: LogIndex; readonly term: Term };
   /** Members that have data from the start. If one of them comes back with an empty directory, it has lost its data. */
-  readonly noted?: readonly MemberId[];
+  readonly seenMembers?: readonly MemberId[];
   /** The initial records of the state. */
   readonly seed?: readonly StateRecord[];
   /** More records, if the member does not start empty. Their keys must differ from those in `seed`. */
@@ -116,12 +116,12 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
     {
       identity,
       generation: FIRST_GENERATION,
-      released: base,
+      compacted: base,
       oldest: 1,
       hardState: { term: base.term, votedFor: undefined, commit: base.index },
-      cutFrom: undefined,
+      truncateFrom: undefined,
       install: { ...base, conf },
-      noted: options.noted ?? [],
+      seenMembers: options.seenMembers ?? [],
       entries: [],
     },
     0,
@@ -150,7 +150,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
   const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES } = options;
-  const place: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
+  const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
   const lock = options.lock ?? (await disk.lock());
   let opened: { close(): Promise<void> }[] = [];
   // Release the lock last: until then no other process may open the directory.
@@ -158,18 +158,18 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
   try {
     const { tail, mark } = await Tail.open(disk, TAIL, checksum);
     opened.push(tail);
-    const segments = await openWal(() => openSegments(place, neededFrom(mark, checksum)));
+    const segments = await openWal(() => openSegments(walOptions, neededFrom(mark, checksum)));
     const databases = segments.map(({ database }) => database);
     opened.push(...databases);
     const { state: walState, recovered, records } = await recoverWal(databases, mark, checksum);
-    const values = await Values.open({ disk, checksum, segmentBytes, log }, segments, records);
+    const values = await ValueLog.open({ disk, checksum, segmentBytes, log }, segments, records);
     opened.push(values);
     const state = await StateBackend.open({ disk, generation: walState.generation, checksum, values });
     opened.push(state);
     checkState(state, recovered);
     await removeLeftovers(disk, walState.generation, log);
-    await clearLeftovers(place, segments);
-    const wal = new Wal(new Segments({ ...place, values }, segments), tail, values, walState, checksum, clock);
+    await clearLeftovers(walOptions, segments);
+    const wal = new Wal(new Segments({ ...walOptions, values }, segments), tail, values, walState, checksum, clock);
     // The WAL closes its segments and `tail` itself. Close `values` last: until then, a flush may write values, and the
     // WAL may hand over a segment.
     opened = [{ close: () => closeAll([state, wal]).finally(() => values.close()) }];
@@ -196,7 +196,7 @@ async function openWal<T>(open: () => Promise<T>): Promise<T> {
   try {
     return await open();
   } catch (error) {
-    throw asDamage(error, walCorrupt, WAL);
+    throw asCorruption(error, walCorrupt, WAL);
   }
 }
 

@@ -20,19 +20,19 @@ const BLOCKS = 0x08;
 /** Sums are taken modulo this, so that a `number` is exact. */
 const MODULUS = 2 ** 48;
 
-export class Tally {
+export class KeyspaceChecksum {
   readonly #spaces = new Map<number, { count: number; sum: number }>();
   /** The highest revision ever written. A higher one is certainly new. */
   highestMain = 0;
   highestSub = -1;
 
   add(key: Uint8Array, stored: Uint8Array): void {
-    this.#change(spaceOf(key), partOf(key, stored), 1);
+    this.#change(spaceOf(key), contributionOf(key, stored), 1);
   }
 
   /** `stored` is not needed for a revision. */
   subtract(key: Uint8Array, stored: Uint8Array): void {
-    this.#change(spaceOf(key), partOf(key, stored), -1);
+    this.#change(spaceOf(key), contributionOf(key, stored), -1);
   }
 
   /** Like `subtract`, for a record of which only the checksum is known. Not for single revisions. */
@@ -41,15 +41,15 @@ export class Tally {
   }
 
   /** Records this revision as the highest, if it is higher than all earlier ones. Otherwise returns false. */
-  rise(main: number, sub: number): boolean {
+  advanceHighest(main: number, sub: number): boolean {
     if (main < this.highestMain || (main === this.highestMain && sub <= this.highestSub)) return false;
     this.highestMain = main;
     this.highestSub = sub;
     return true;
   }
 
-  clone(): Tally {
-    const copy = new Tally();
+  clone(): KeyspaceChecksum {
+    const copy = new KeyspaceChecksum();
     copy.highestMain = this.highestMain;
     copy.highestSub = this.highestSub;
     for (const [space, { count, sum }] of this.#spaces) copy.#spaces.set(space, { count, sum });
@@ -57,14 +57,14 @@ export class Tally {
   }
 
   /** Describes the first difference from `found`. `undefined` if there is none. */
-  differs(found: Tally): string | undefined {
+  describeMismatch(found: KeyspaceChecksum): string | undefined {
     for (const space of new Set([...this.#spaces.keys(), ...found.#spaces.keys()])) {
-      const should = this.#spaces.get(space) ?? { count: 0, sum: 0 };
-      const does = found.#spaces.get(space) ?? { count: 0, sum: 0 };
-      if (should.count !== does.count) {
-        return `key space ${space} should hold ${should.count} records and holds ${does.count}`;
+      const expected = this.#spaces.get(space) ?? { count: 0, sum: 0 };
+      const actual = found.#spaces.get(space) ?? { count: 0, sum: 0 };
+      if (expected.count !== actual.count) {
+        return `key space ${space} should hold ${expected.count} records and holds ${actual.count}`;
       }
-      if (should.sum !== does.sum) return `the records of key space ${space} are not the ones that were written`;
+      if (expected.sum !== actual.sum) return `the records of key space ${space} are not the ones that were written`;
     }
     return undefined;
   }
@@ -89,9 +89,9 @@ export class Tally {
   }
 
   /** Throws a `RangeError` if the bytes are malformed. */
-  static decode(bytes: Uint8Array, at: number): Tally {
+  static decode(bytes: Uint8Array, at: number): KeyspaceChecksum {
     const view = viewOf(bytes);
-    const tally = new Tally();
+    const tally = new KeyspaceChecksum();
     tally.highestMain = readCounter(view, at);
     tally.highestSub = view.getInt32(at + 8);
     const count = view.getUint8(at + 12);
@@ -116,7 +116,7 @@ function spaceOf(key: Uint8Array): number {
   return key[0] === REVISION_SPACE && key.length === BLOCK_KEY_BYTES ? BLOCKS : key[0]!;
 }
 
-function partOf(key: Uint8Array, stored: Uint8Array): number {
+function contributionOf(key: Uint8Array, stored: Uint8Array): number {
   return spaceOf(key) === REVISION_SPACE ? (mainOf(key) + get32(key, 9)) % MODULUS : get32(stored, 0);
 }
 

@@ -12,19 +12,19 @@ const RANGE_BYTES = 16 << 20;
 /** About how many bytes one call of `rewrite` handles. That takes a few tenths of a second. */
 const SLICE_BYTES = 32 << 20;
 /** Nothing is rewritten while LevelDB takes at most this multiple of the records' bytes, plus `TOLERATED_BYTES`. */
-const TOLERATED_SHARE = 1.5;
+const TOLERATED_RATIO = 1.5;
 const TOLERATED_BYTES = 20 << 20;
 /** Replaces `TOLERATED_BYTES` when a single range is checked: half of a LevelDB table. */
 const RANGE_TOLERATED_BYTES = 1 << 20;
 /** How many tombstones `rewrite` writes in a slice: several for each LevelDB table in it. */
-const MARKS = 256;
+const TOMBSTONES_PER_SLICE = 256;
 
-/** Whether a database is so much larger than its records (space amplification) that `Space.reclaim` should scan it. */
+/** Whether a database is so much larger than its records (space amplification) that `SpaceTracker.reclaim` should scan it. */
 export function isWasteful(diskBytes: number, recordBytes: number): boolean {
-  return diskBytes > TOLERATED_SHARE * recordBytes + TOLERATED_BYTES;
+  return diskBytes > TOLERATED_RATIO * recordBytes + TOLERATED_BYTES;
 }
 
-export class Space {
+export class SpaceTracker {
   /** The first revision of each range, ascending. */
   readonly #from: number[] = [0];
   /** For each range, the bytes of its live revisions. */
@@ -52,29 +52,29 @@ export class Space {
   }
 
   /**
-   * Rewrites the wasteful ranges below revision `end`, slice by slice. Stops and returns false as soon as `goesOn`
+   * Rewrites the wasteful ranges below revision `end`, slice by slice. Stops and returns false as soon as `shouldContinue`
    * returns false. One call at a time.
    */
-  async reclaim(database: Database, end: number, goesOn: () => boolean): Promise<boolean> {
+  async reclaim(database: Database, end: number, shouldContinue: () => boolean): Promise<boolean> {
     // `storedBytes` counts only tables. Compacting an empty range makes LevelDB flush its memtable to tables.
     await database.compact(revisionKey(0, 0), revisionKey(0, 0));
     for (let i = 0; i < this.#from.length; i++) {
       const to = Math.min(end, this.#from[i + 1] ?? end);
       for (let from = this.#from[i]!; from < to; ) {
         const stored = await storedIn(database, from, to);
-        if (stored <= TOLERATED_SHARE * this.#bytes[i]! + RANGE_TOLERATED_BYTES) break;
+        if (stored <= TOLERATED_RATIO * this.#bytes[i]! + RANGE_TOLERATED_BYTES) break;
         const next = stored <= SLICE_BYTES ? to : await sliceEnd(database, from, to);
-        if (!goesOn()) return false;
+        if (!shouldContinue()) return false;
         await rewrite(database, from, next);
         from = next;
       }
     }
-    this.#join();
+    this.#mergeRanges();
     return true;
   }
 
   /** Merges neighbouring ranges that hold little, so that the number of ranges does not grow without bound. */
-  #join(): void {
+  #mergeRanges(): void {
     let kept = 0;
     for (let i = 1; i < this.#from.length; i++) {
       if (this.#bytes[kept]! + this.#bytes[i]! <= RANGE_BYTES) {
@@ -110,11 +110,11 @@ async function rewrite(database: Database, from: number, to: number): Promise<vo
   // If LevelDB compacted while a snapshot was open, its lowest level has both a record and its tombstone. It rewrites
   // that level only if a level above has newer keys in the range. So first write tombstones for a few keys in the
   // range. No record ever has these keys.
-  const step = Math.max(1, Math.floor((to - from) / MARKS));
-  const marks: { readonly kind: "del"; readonly key: Uint8Array }[] = [];
+  const step = Math.max(1, Math.floor((to - from) / TOMBSTONES_PER_SLICE));
+  const tombstones: { readonly kind: "del"; readonly key: Uint8Array }[] = [];
   for (let main = from; main < to; main += step) {
-    marks.push({ kind: "del", key: Uint8Array.of(...revisionKey(main, 0), 0) });
+    tombstones.push({ kind: "del", key: Uint8Array.of(...revisionKey(main, 0), 0) });
   }
-  await database.batch(marks, { sync: false });
+  await database.batch(tombstones, { sync: false });
   await database.compact(revisionKey(from, 0), revisionKey(to, 0));
 }

@@ -50,12 +50,12 @@ export class RevisionList {
     return mains[low] === main && this.#subs[low] === sub ? low : -1;
   }
 
-  mainAt(place: number): number {
-    return this.#mains[place]!;
+  mainAt(position: number): number {
+    return this.#mains[position]!;
   }
 
-  subAt(place: number): number {
-    return this.#subs[place]!;
+  subAt(position: number): number {
+    return this.#subs[position]!;
   }
 }
 

@@ -41,7 +41,7 @@ export const SNAPSHOT_PAGE_BYTES = 512;
 /** The magic number. A transfer that treats the file as text changes these bytes, so the corruption shows at once. */
 const MAGIC: Uint8Array = Uint8Array.of(0x51, 0x53, 0x4e, 0x41, 0x50, 0x0d, 0x0a, 0x1a);
 const VERSION = 1;
-const HEAD_BYTES = 49;
+const HEADER_BYTES = 49;
 const DIGEST_BYTES = 32;
 /** Each chunk carries the number of its stream. In a file it is always 0. */
 const SESSION = 0;
@@ -106,7 +106,7 @@ function framed(bytes: Uint8Array): Uint8Array[] {
 
 function encodeHead(head: SnapshotHead): Uint8Array {
   const version = encodeUtf8(head.serverVersion);
-  const bytes = new Uint8Array(HEAD_BYTES + version.length);
+  const bytes = new Uint8Array(HEADER_BYTES + version.length);
   const view = viewOf(bytes);
   bytes[0] = VERSION;
   view.setBigUint64(1, head.peerClusterId);
@@ -115,14 +115,14 @@ function encodeHead(head: SnapshotHead): Uint8Array {
   writeCounter(bytes, 25, head.term);
   writeCounter(bytes, 33, head.revision);
   writeCounter(bytes, 41, head.compactRevision + 1);
-  bytes.set(version, HEAD_BYTES);
+  bytes.set(version, HEADER_BYTES);
   return bytes;
 }
 
 function decodeHead(bytes: Uint8Array): SnapshotHead {
   if (bytes.length < 1) throw corrupt("its head is malformed");
   if (bytes[0]! > VERSION) throw tooNew("the snapshot", bytes[0]!, VERSION);
-  if (bytes.length < HEAD_BYTES) throw corrupt("its head is malformed");
+  if (bytes.length < HEADER_BYTES) throw corrupt("its head is malformed");
   const view = viewOf(bytes);
   try {
     return {
@@ -132,7 +132,7 @@ function decodeHead(bytes: Uint8Array): SnapshotHead {
       term: term(readCounter(view, 25)),
       revision: readCounter(view, 33),
       compactRevision: readCounter(view, 41) - 1,
-      serverVersion: decodeUtf8(bytes.subarray(HEAD_BYTES)),
+      serverVersion: decodeUtf8(bytes.subarray(HEADER_BYTES)),
     };
   } catch (cause) {
     throw corrupt("its head is malformed", cause);
@@ -168,7 +168,7 @@ export async function* readSnapshotFile(
   });
   let buffered: Uint8Array = EMPTY;
   let bytes = 0;
-  let begun = false;
+  let hasMagic = false;
   let head: SnapshotHead | undefined;
   /** Takes the next `length` bytes off the buffer. Undefined if it has fewer. */
   const take = (length: number): Uint8Array | undefined => {
@@ -191,7 +191,7 @@ export async function* readSnapshotFile(
     bytes += piece.length;
     // Copy the piece, because the source may reuse its memory.
     buffered = concatBytes([buffered, piece]);
-    if (!begun) {
+    if (!hasMagic) {
       const known = Math.min(buffered.length, MAGIC.length);
       if (!equalBytes(buffered.subarray(0, known), MAGIC.subarray(0, known))) {
         throw corrupt("it is not a snapshot of quorate");
@@ -199,7 +199,7 @@ export async function* readSnapshotFile(
       const magic = take(MAGIC.length);
       if (magic === undefined) continue;
       digest.update(magic);
-      begun = true;
+      hasMagic = true;
     }
     while (!reader.ended) {
       const next = frame();

@@ -8,17 +8,17 @@ import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
-import { isApart, Unpacker } from "./blocks.ts";
-import { asDamage, stateCorrupt, tooNew } from "./corruption.ts";
-import { Tally } from "./keyspace-checksum.ts";
+import { isInValueLog, Unpacker } from "./blocks.ts";
+import { asCorruption, stateCorrupt, tooNew } from "./corruption.ts";
+import { KeyspaceChecksum } from "./keyspace-checksum.ts";
 import { readAhead } from "./read-ahead.ts";
 import { revisionKey } from "./revision-list.ts";
-import { damagedRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
+import { corruptRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
 import { openRecord, sealInPlace } from "./state-record.ts";
 
 const CHUNK_VERSION = 1;
 export const CHUNK_BYTES: number = 64 << 10;
-const HEAD_BYTES = 24;
+const HEADER_BYTES = 24;
 const KIND = { data: 0, end: 1 } as const;
 
 export type Chunk =
@@ -32,13 +32,13 @@ function encodeChunk(
   payload: Uint8Array,
   checksum: Checksum,
 ): Uint8Array {
-  const bytes = new Uint8Array(HEAD_BYTES + payload.length);
+  const bytes = new Uint8Array(HEADER_BYTES + payload.length);
   const view = viewOf(bytes);
   bytes[4] = CHUNK_VERSION;
   bytes[5] = kind;
   writeCounter(bytes, 8, session);
   writeCounter(bytes, 16, offset);
-  bytes.set(payload, HEAD_BYTES);
+  bytes.set(payload, HEADER_BYTES);
   view.setUint32(0, checksum(bytes.subarray(4)));
   return bytes;
 }
@@ -46,16 +46,16 @@ function encodeChunk(
 /** Decodes a chunk, as a view of `bytes`. Throws `INVALID_REQUEST` if it is corrupt: the sender must start again. */
 export function decodeChunk(bytes: Uint8Array, checksum: Checksum): Chunk {
   const view = viewOf(bytes);
-  if (bytes.length < HEAD_BYTES || checksum(bytes.subarray(4)) !== view.getUint32(0)) {
+  if (bytes.length < HEADER_BYTES || checksum(bytes.subarray(4)) !== view.getUint32(0)) {
     throw badStream("a chunk's checksum does not match");
   }
   if (bytes[4]! > CHUNK_VERSION) throw tooNew("the snapshot", bytes[4]!, CHUNK_VERSION);
   try {
     const session = readCounter(view, 8);
     const offset = readCounter(view, 16);
-    if (bytes[5] === KIND.data) return { kind: "data", session, offset, bytes: bytes.subarray(HEAD_BYTES) };
-    if (bytes[5] === KIND.end && bytes.length === HEAD_BYTES + 4) {
-      return { kind: "end", session, length: offset, crc: view.getUint32(HEAD_BYTES) };
+    if (bytes[5] === KIND.data) return { kind: "data", session, offset, bytes: bytes.subarray(HEADER_BYTES) };
+    if (bytes[5] === KIND.end && bytes.length === HEADER_BYTES + 4) {
+      return { kind: "end", session, length: offset, crc: view.getUint32(HEADER_BYTES) };
     }
   } catch {
     // Falls through: a counter is out of range.
@@ -68,10 +68,10 @@ export function badStream(what: string): StoreError {
 }
 
 /** A record of the stream begins with the lengths of its key and its stored value. */
-export const RECORD_HEAD_BYTES = 8;
+export const RECORD_HEADER_BYTES = 8;
 
 /**
- * With `isShort`, the record has a pointer into the value log (value-log.ts) instead of the value. The value and the
+ * With `hasPointer`, the record has a pointer into the value log (value-log.ts) instead of the value. The value and the
  * checksum are added when the record is sent.
  */
 type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, isShort?: boolean];
@@ -84,22 +84,22 @@ async function* recordsOf(
   snapshot: DatabaseSnapshot,
   path: string,
   checksum: Checksum,
-  takesBlocks: boolean,
+  acceptsBlocks: boolean,
 ): AsyncGenerator<readonly FoundRecord[], void, undefined> {
   const unpacker = new Unpacker();
-  const found = new Tally();
-  const sent = new Tally();
+  const found = new KeyspaceChecksum();
+  const sent = new KeyspaceChecksum();
   for await (const pairs of readAhead(snapshot.iterate({}), 256)) {
     const records: FoundRecord[] = [];
-    const tell = (key: Uint8Array, stored: Uint8Array, isShort: boolean = false): void => {
+    const emit = (key: Uint8Array, stored: Uint8Array, hasPointer: boolean = false): void => {
       sent.add(key, stored);
-      records.push([key, stored, isShort]);
+      records.push([key, stored, hasPointer]);
     };
     for (const [key, stored] of pairs) {
-      if (openRecord(key, stored, checksum) === undefined) throw damagedRecord(path, key);
+      if (openRecord(key, stored, checksum) === undefined) throw corruptRecord(path, key);
       if (key[0] === META_KEY[0]) {
         const meta = decodeMeta(stored, path, checksum);
-        const difference = meta.tally.differs(found);
+        const difference = meta.tally.describeMismatch(found);
         if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
         sent.highestMain = meta.tally.highestMain;
         sent.highestSub = meta.tally.highestSub;
@@ -107,58 +107,58 @@ async function* recordsOf(
         continue;
       }
       found.add(key, stored);
-      if (takesBlocks && unpacker.isWhole(key)) {
-        tell(key, stored);
+      if (acceptsBlocks && unpacker.isWhole(key)) {
+        emit(key, stored);
         continue;
       }
       const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
         if (isDropped) return;
         const own = revisionKey(main, sub);
-        const isShort = isApart(record);
-        if (!isShort) sealInPlace(own, record, checksum);
-        tell(own, record, isShort);
+        const hasPointer = isInValueLog(record);
+        if (!hasPointer) sealInPlace(own, record, checksum);
+        emit(own, record, hasPointer);
       });
-      if (!isPacked) tell(key, stored);
+      if (!isPacked) emit(key, stored);
     }
     yield records;
   }
 }
 
-/** `whole` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
+/** `inlineValue` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
 export async function* streamOf(
   snapshot: DatabaseSnapshot,
   path: string,
   session: number,
   checksum: Checksum,
-  whole: (record: Uint8Array) => Uint8Array | undefined,
-  takesBlocks: boolean = false,
+  inlineValue: (record: Uint8Array) => Uint8Array | undefined,
+  acceptsBlocks: boolean = false,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const most = CHUNK_BYTES - HEAD_BYTES;
-  let chunk = new Uint8Array(most);
+  const payloadBytes = CHUNK_BYTES - HEADER_BYTES;
+  let chunk = new Uint8Array(payloadBytes);
   let filled = 0;
   let offset = 0;
   let crc = 0;
-  const head = new Uint8Array(RECORD_HEAD_BYTES);
+  const head = new Uint8Array(RECORD_HEADER_BYTES);
   try {
-    for await (const records of recordsOf(snapshot, path, checksum, takesBlocks)) {
-      for (const [key, found, isShort] of records) {
-        const stored = isShort === true ? whole(found) : found;
-        if (stored === undefined) throw damagedRecord(path, key);
-        if (isShort === true) sealInPlace(key, stored, checksum);
+    for await (const records of recordsOf(snapshot, path, checksum, acceptsBlocks)) {
+      for (const [key, found, hasPointer] of records) {
+        const stored = hasPointer === true ? inlineValue(found) : found;
+        if (stored === undefined) throw corruptRecord(path, key);
+        if (hasPointer === true) sealInPlace(key, stored, checksum);
         put32(head, 0, key.length);
         put32(head, 4, stored.length);
         for (const part of [head, key, stored]) {
           for (let at = 0; at < part.length; ) {
-            const count = Math.min(part.length - at, most - filled);
+            const count = Math.min(part.length - at, payloadBytes - filled);
             chunk.set(count === part.length ? part : part.subarray(at, at + count), filled);
             filled += count;
             at += count;
-            if (filled < most) continue;
+            if (filled < payloadBytes) continue;
             crc = checksum(chunk, crc);
             yield encodeChunk(KIND.data, session, offset, chunk, checksum);
             offset += filled;
             filled = 0;
-            chunk = new Uint8Array(most);
+            chunk = new Uint8Array(payloadBytes);
           }
         }
       }
@@ -173,6 +173,6 @@ export async function* streamOf(
     viewOf(sum).setUint32(0, crc);
     yield encodeChunk(KIND.end, session, offset, sum, checksum);
   } catch (error) {
-    throw asDamage(error, stateCorrupt, path);
+    throw asCorruption(error, stateCorrupt, path);
   }
 }

@@ -5,8 +5,8 @@
 import { compareBytes, concatBytes, EMPTY, viewOf } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { BLOCK_KEY_BYTES, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
-import { badStream, decodeChunk, RECORD_HEAD_BYTES } from "./snapshot-format.ts";
+import { BLOCK_KEY_BYTES, KeyspaceChecksum, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
+import { badStream, decodeChunk, RECORD_HEADER_BYTES } from "./snapshot-format.ts";
 import { decodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { openRecord } from "./state-record.ts";
 
@@ -20,7 +20,7 @@ export interface SnapshotReaderOptions {
   readonly path: string;
   readonly checksum: Checksum;
   /** The snapshot may have whole blocks of revisions (blocks.ts). Default: such a snapshot is rejected. */
-  readonly takesBlocks?: boolean;
+  readonly acceptsBlocks?: boolean;
   /**
    * Gets each record except the last one, which describes the database itself. The records come in key order. `value`
    * is `stored` without its checksum. All three are views of the chunks.
@@ -37,22 +37,22 @@ export class SnapshotReader {
   #parts: Uint8Array[] = [];
   #held = 0;
   /** The number of bytes that the next record needs. */
-  #needed = RECORD_HEAD_BYTES;
+  #needed = RECORD_HEADER_BYTES;
   #offset = 0;
   /** CRC-32 of the data in all chunks read so far. */
   crc: number = 0;
   /** The end chunk was read. */
   ended: boolean = false;
   #previousKey: Uint8Array = EMPTY;
-  readonly #found = new Tally();
+  readonly #found = new KeyspaceChecksum();
   #meta: StateMeta | undefined;
 
-  constructor({ session, path, checksum, takesBlocks = false, onRecord }: SnapshotReaderOptions) {
+  constructor({ session, path, checksum, acceptsBlocks = false, onRecord }: SnapshotReaderOptions) {
     this.#session = session;
     this.#path = path;
     this.#checksum = checksum;
     this.#onRecord = onRecord;
-    this.#longestKey = takesBlocks ? BLOCK_KEY_BYTES : REVISION_KEY_BYTES;
+    this.#longestKey = acceptsBlocks ? BLOCK_KEY_BYTES : REVISION_KEY_BYTES;
   }
 
   /** Reads the next chunk, and keeps its bytes. Throws `INVALID_REQUEST` if it is corrupt or out of order. */
@@ -81,7 +81,7 @@ export class SnapshotReader {
   finish(): StateMeta {
     if (!this.ended) throw badStream("it has no end");
     if (this.#meta === undefined) throw badStream("the database's own record is missing");
-    const difference = this.#meta.tally.differs(this.#found);
+    const difference = this.#meta.tally.describeMismatch(this.#found);
     if (difference !== undefined) throw badStream(difference);
     return this.#meta;
   }
@@ -90,19 +90,19 @@ export class SnapshotReader {
     const bytes = this.#parts.length === 1 ? this.#parts[0]! : concatBytes(this.#parts);
     const view = viewOf(bytes);
     let at = 0;
-    this.#needed = RECORD_HEAD_BYTES;
-    while (bytes.length - at >= RECORD_HEAD_BYTES) {
+    this.#needed = RECORD_HEADER_BYTES;
+    while (bytes.length - at >= RECORD_HEADER_BYTES) {
       const keyBytes = view.getUint32(at);
       const storedBytes = view.getUint32(at + 4);
       if (keyBytes === 0 || keyBytes > PART_BYTES_MAX || storedBytes > PART_BYTES_MAX) {
         throw badStream("a record has an impossible length");
       }
-      const length = RECORD_HEAD_BYTES + keyBytes + storedBytes;
+      const length = RECORD_HEADER_BYTES + keyBytes + storedBytes;
       if (bytes.length - at < length) {
         this.#needed = length;
         break;
       }
-      const keyAt = at + RECORD_HEAD_BYTES;
+      const keyAt = at + RECORD_HEADER_BYTES;
       this.#record(bytes.subarray(keyAt, keyAt + keyBytes), bytes.subarray(keyAt + keyBytes, at + length));
       at += length;
     }

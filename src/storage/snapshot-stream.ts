@@ -9,8 +9,8 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { Blocks, Packer, Unpacker } from "./blocks.ts";
-import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
-import { Space } from "./reclaim.ts";
+import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
+import { SpaceTracker } from "./reclaim.ts";
 import { putRevisionKey } from "./revision-list.ts";
 import { badStream } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
@@ -46,10 +46,10 @@ export class SnapshotReceiver {
   readonly #firstKeys: Uint8Array[] = [];
   /** The bytes of all records received so far. */
   #bytes = 0;
-  readonly #space = new Space();
+  readonly #space = new SpaceTracker();
   readonly #packer: Packer;
   /** Counts and checksums of the records as the database holds them. */
-  readonly #tally = new Tally();
+  readonly #tally = new KeyspaceChecksum();
   /** The write in flight. The next batch is buffered meanwhile. */
   #writing: Promise<void> = Promise.resolve();
 
@@ -64,7 +64,7 @@ export class SnapshotReceiver {
     const unpacker = new Unpacker();
     const name = new Uint8Array(REVISION_KEY_BYTES);
     this.#reader = new SnapshotReader({
-      takesBlocks: true,
+      acceptsBlocks: true,
       session: options.session,
       path,
       checksum: options.checksum,

@@ -16,17 +16,17 @@
  * overwritten, so they can be stored more cheaply.
  */
 import { fail } from "../base/assert.ts";
-import { equalBytes, fromByteString, get32, LONG_VALUE, toByteString } from "../base/bytes.ts";
+import { equalBytes, fromByteString, get32, LARGE_VALUE, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
-import { bytesOf, LongRecord, type RevisionRecord, releaseEntries } from "../base/large-record.ts";
+import { bytesOf, LargeRecord, type RevisionRecord, releaseEntries } from "../base/large-record.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseSnapshot, DatabaseWriter, Disk } from "../platform/disk.ts";
-import { type Block, Blocks, eachPlace, isApart, LONG_RECORD, Packer, recordIn, Unpacker } from "./blocks.ts";
-import { asDamage, stateCorrupt } from "./corruption.ts";
-import { mainOf, REVISION_KEY_BYTES, REVISION_SPACE, Tally } from "./keyspace-checksum.ts";
+import { type Block, Blocks, forEachSlot, isInValueLog, LARGE_RECORD, Packer, recordIn, Unpacker } from "./blocks.ts";
+import { asCorruption, stateCorrupt } from "./corruption.ts";
+import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { firstPair, readAhead } from "./read-ahead.ts";
-import { Space } from "./reclaim.ts";
+import { SpaceTracker } from "./reclaim.ts";
 import {
   nameOfRevision,
   putRevisionKey,
@@ -36,30 +36,30 @@ import {
   revisionName,
 } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
-import { damagedRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
-import { openRecord, RECORD_CRC_BYTES, roomyRecord, sealInPlace, sealRecord } from "./state-record.ts";
+import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
+import { openRecord, RECORD_CRC_BYTES, sealInPlace, sealRecord, withHeadroom } from "./state-record.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
 import {
   POINTER_BYTES,
   pointerIn,
   putPointer,
+  type ValueLog,
   type ValuePointer,
   type ValueSegment,
-  type Values,
 } from "./value-log.ts";
 
 /** Memory for values that may be read again. */
 const CACHE_BYTES = 16 << 20;
 /**
  * How many bytes a flush handles before it yields to the event loop: a few hundred microseconds. A record that is not
- * in a block counts `ALONE_BYTES` more.
+ * in a block counts `RECORD_COST_BYTES` more.
  */
 const SLICE_BYTES = 256 << 10;
-const ALONE_BYTES: number = SLICE_BYTES / 100;
+const RECORD_COST_BYTES: number = SLICE_BYTES / 100;
 /** The size of a write batch when a state is created. */
 const CREATE_BATCH_BYTES = 1 << 20;
 /** How many records `readAhead` reads at once. The iterator itself limits their bytes. */
-const AHEAD_RECORDS = 1_000;
+const READ_AHEAD_RECORDS = 1_000;
 /** The memory that a buffered write needs besides its key and value. */
 const WRITE_OVERHEAD_BYTES = 64;
 
@@ -83,12 +83,12 @@ interface Drops {
   readonly sizes: number[];
 }
 
-function noWrites(): WriteBatch {
+function emptyBatch(): WriteBatch {
   return { block: new RevisionList(), named: new Map(), drops: { mains: [], subs: [], sizes: [] } };
 }
 
 /** The changes that a flush makes in memory once it is durable. */
-interface Gathered {
+interface FlushEffects {
   /** By how many bytes the records grow. */
   grown: number;
   /** Bytes of dropped revisions that the database no longer holds. */
@@ -97,15 +97,15 @@ interface Gathered {
   readonly gone: ReadonlySet<Block>;
 }
 
-/** The bytes that the database holds of a record, if `apart` bytes of its value are in the value log. */
-const storedLength = (length: number, apart: number): number => length - apart + POINTER_BYTES;
+/** The bytes that the database holds of a record, if `valueLogBytes` bytes of its value are in the value log. */
+const storedLength = (length: number, valueLogBytes: number): number => length - valueLogBytes + POINTER_BYTES;
 
 /** A point-in-time view of the last flushed state. Close it, because LevelDB frees no space until then. */
 export interface StateSnapshot {
   readonly index: LogIndex;
   readonly term: Term;
   /** Chunks of at most 64 KiB, which all carry the number `session`. Throws `STATE_CORRUPT` if a record is corrupt. */
-  stream(session: number, takesBlocks?: boolean): AsyncIterable<Uint8Array>;
+  stream(session: number, acceptsBlocks?: boolean): AsyncIterable<Uint8Array>;
   /** Reads one record. Data that must match the snapshot, such as the configuration, comes from here (N1). */
   read(key: Uint8Array): Promise<Uint8Array | undefined>;
   close(): Promise<void>;
@@ -132,11 +132,11 @@ export interface OpenStateOptions {
   readonly generation: number;
   readonly checksum: Checksum;
   /** The value log, for large values. Without it, they stay in the database. */
-  readonly values?: Values;
+  readonly values?: ValueLog;
   /** The size of all records. Absent: `StateBackend.scan` finds it. */
   readonly recordBytes?: number;
   /** The sizes of the records by range. Absent: `StateBackend.scan` finds them. */
-  readonly space?: Space;
+  readonly space?: SpaceTracker;
   /** The blocks of the records, if they were just written. Absent: `StateBackend.scan` finds them. */
   readonly blocks?: Blocks;
 }
@@ -146,19 +146,19 @@ export class StateBackend {
   readonly #disk: Disk;
   readonly #database: Database;
   readonly #checksum: Checksum;
-  #values: Values | undefined;
+  #values: ValueLog | undefined;
   readonly #cache = new ValueCache(CACHE_BYTES);
   /**
    * Records prefetched by `readAhead`. Each is removed when it is read. In the cache, they would evict more useful
    * values.
    */
-  #ahead = new Map<RecordName, RevisionRecord>();
+  #prefetched = new Map<RecordName, RevisionRecord>();
   #meta: StateMeta;
-  #buffer: WriteBatch = noWrites();
+  #buffer: WriteBatch = emptyBatch();
   /** Bytes written to the buffer since the last flush began. */
   bufferedBytes: number = 0;
   /** Bytes that the flush in flight writes. 0 if there is none. */
-  #takenBytes = 0;
+  #flushingBufferBytes = 0;
   /** The highest revision ever written. */
   #lastMain: number;
   #lastSub: number;
@@ -170,7 +170,7 @@ export class StateBackend {
   /** The bytes of the records in the flush in flight. */
   #flushingBytes = 0;
   /** The sizes of all revisions by range. Includes buffered revisions, and dropped revisions that blocks still hold. */
-  #space: Space;
+  #space: SpaceTracker;
   /** `undefined` until the first scan, unless `open` got them. */
   #blocks: Blocks | undefined;
   /** The block that was read last: neighbours are often read together. */
@@ -189,7 +189,7 @@ export class StateBackend {
   #isReplaced = false;
 
   private constructor(
-    { disk, generation, checksum, values, recordBytes = 0, space = new Space(), blocks }: OpenStateOptions,
+    { disk, generation, checksum, values, recordBytes = 0, space = new SpaceTracker(), blocks }: OpenStateOptions,
     database: Database,
     meta: StateMeta,
   ) {
@@ -219,13 +219,13 @@ export class StateBackend {
     try {
       database = await options.disk.openDatabase(path, { create: false, isNew: options.blocks !== undefined });
     } catch (error) {
-      throw asDamage(error, stateCorrupt, path);
+      throw asCorruption(error, stateCorrupt, path);
     }
     try {
       return new StateBackend(options, database, readMeta(database, path, options.checksum));
     } catch (error) {
       await database.close();
-      throw asDamage(error, stateCorrupt, path);
+      throw asCorruption(error, stateCorrupt, path);
     }
   }
 
@@ -240,12 +240,12 @@ export class StateBackend {
 
   /** True if a flush should relocate large values to free disk space, even if nothing else was written. */
   get wantsFlush(): boolean {
-    return this.#values?.due() !== undefined;
+    return this.#values?.nextToCollect() !== undefined;
   }
 
   /** Bytes that are not on disk yet, including those being flushed. */
   get unflushedBytes(): number {
-    return this.bufferedBytes + this.#takenBytes;
+    return this.bufferedBytes + this.#flushingBufferBytes;
   }
 
   /**
@@ -258,7 +258,7 @@ export class StateBackend {
 
   /** `recordBytes` plus the dropped revisions that blocks and value log segments still hold. */
   get keptBytes(): number {
-    const { bytes = 0, living = 0 } = this.#values ?? {};
+    const { bytes = 0, liveBytes: living = 0 } = this.#values ?? {};
     return this.recordBytes + this.#deadBytes + bytes - living;
   }
 
@@ -266,7 +266,7 @@ export class StateBackend {
   replaces(old: StateBackend): void {
     old.#isReplaced = true;
     this.#values = old.#values;
-    this.#values?.forget();
+    this.#values?.resetLiveCounts();
   }
 
   read(key: Uint8Array): Uint8Array | undefined {
@@ -284,12 +284,13 @@ export class StateBackend {
   readRevision(main: number, sub: number): RevisionRecord | undefined {
     // A revision that is not written yet must not be cached as missing.
     if (main > this.#lastMain || (main === this.#lastMain && sub > this.#lastSub)) return undefined;
-    let record = written(this.#buffer, main, sub) ?? (this.#flushing && written(this.#flushing, main, sub));
-    if (record === undefined && this.#ahead.size > 0) {
+    let record =
+      bufferedRevision(this.#buffer, main, sub) ?? (this.#flushing && bufferedRevision(this.#flushing, main, sub));
+    if (record === undefined && this.#prefetched.size > 0) {
       const name = revisionName(main, sub);
-      const ahead = this.#ahead.get(name);
+      const ahead = this.#prefetched.get(name);
       if (ahead !== undefined) {
-        this.#ahead.delete(name);
+        this.#prefetched.delete(name);
         return ahead;
       }
     }
@@ -304,12 +305,12 @@ export class StateBackend {
   readRevisionHead(main: number, sub: number): Uint8Array | undefined {
     this.#requireOpen();
     const block = this.#blockOf(main, sub);
-    if (block?.refers === true) {
+    if (block?.hasPointers === true) {
       const record = this.#recordIn(block, main, sub);
-      return record?.slice(0, isApart(record) ? -POINTER_BYTES : record.length);
+      return record?.slice(0, isInValueLog(record) ? -POINTER_BYTES : record.length);
     }
     const record = this.readRevision(main, sub);
-    return record instanceof LongRecord ? record.head : record;
+    return record instanceof LargeRecord ? record.head : record;
   }
 
   /**
@@ -323,14 +324,14 @@ export class StateBackend {
     const iterator = this.#database.iterate({ gte, lt: Uint8Array.of(REVISION_SPACE + 1) });
     const unpacker = new Unpacker();
     try {
-      for (const [at, stored] of await iterator.next(AHEAD_RECORDS)) {
+      for (const [at, stored] of await iterator.next(READ_AHEAD_RECORDS)) {
         // The caller handles everything found in memory as one slice, so keep that short.
-        if (ahead.size >= AHEAD_RECORDS) break;
+        if (ahead.size >= READ_AHEAD_RECORDS) break;
         if (openRecord(at, stored, this.#checksum) === undefined) continue;
         const isPacked = unpacker.take(at, stored, (main, sub, record, isDropped) => {
           // A flush may have relocated the value since the iterator was created. Then skip it: the reader looks it up
           // again.
-          const whole = isDropped ? undefined : this.#whole(record);
+          const whole = isDropped ? undefined : this.#withValue(record);
           if (whole !== undefined) ahead.set(revisionName(main, sub), whole);
         });
         if (!isPacked) ahead.set(nameOfRevision(at), stored);
@@ -338,12 +339,12 @@ export class StateBackend {
     } finally {
       await iterator.close();
     }
-    this.#ahead = ahead;
+    this.#prefetched = ahead;
     return ahead.size;
   }
 
   write(key: Uint8Array, value: Uint8Array): void {
-    this.#put(key, roomyRecord(value));
+    this.#put(key, withHeadroom(value));
   }
 
   delete(key: Uint8Array): void {
@@ -356,16 +357,16 @@ export class StateBackend {
 
   /**
    * Writes a revision, which must be higher than all earlier ones. `record` begins with headroom for its checksum, and
-   * is not copied. If the value of a `LongRecord` is part of a log entry, the database stores only a pointer into the
+   * is not copied. If the value of a `LargeRecord` is part of a log entry, the database stores only a pointer into the
    * WAL.
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void {
     const bytes = REVISION_KEY_BYTES + record.length;
     let stored = bytes;
     let kept = record;
-    if (record instanceof LongRecord) {
-      const isApart = this.#values !== undefined && record.head.length + POINTER_BYTES <= LONG_RECORD;
-      if (isApart) stored = storedLength(bytes, record.value.length);
+    if (record instanceof LargeRecord) {
+      const inValueLog = this.#values !== undefined && record.head.length + POINTER_BYTES <= LARGE_RECORD;
+      if (inValueLog) stored = storedLength(bytes, record.value.length);
       else kept = bytesOf(record);
     }
     this.#buffer.block.push(main, sub, kept);
@@ -384,12 +385,12 @@ export class StateBackend {
   dropRevision(main: number, sub: number, bytes: number): void {
     const size = REVISION_KEY_BYTES + bytes;
     const { block, drops } = this.#buffer;
-    const place = block.find(main, sub);
-    if (place >= 0) {
-      const record = block.records[place]!;
-      this.#space.drop(main, record instanceof LongRecord ? storedLength(size, record.value.length) : size);
+    const slot = block.find(main, sub);
+    if (slot >= 0) {
+      const record = block.records[slot]!;
+      this.#space.drop(main, record instanceof LargeRecord ? storedLength(size, record.value.length) : size);
       if (record !== ABSENT) this.#newBytes -= size;
-      block.records[place] = ABSENT;
+      block.records[slot] = ABSENT;
       return;
     }
     drops.mains.push(main);
@@ -409,8 +410,8 @@ export class StateBackend {
     if (at.index < this.#meta.index) fail("V3", `flushed ${at.index} after ${this.#meta.index}`);
     if (this.#isClean && at.index === this.#meta.index && !this.wantsFlush) return Promise.resolve();
     const writes = this.#buffer;
-    this.#buffer = noWrites();
-    this.#takenBytes = this.bufferedBytes;
+    this.#buffer = emptyBatch();
+    this.#flushingBufferBytes = this.bufferedBytes;
     this.bufferedBytes = 0;
     this.#flushingBytes = this.#newBytes;
     this.#newBytes = 0;
@@ -418,7 +419,7 @@ export class StateBackend {
     this.#pinned = new Pin(this.#database.snapshot(), this.#meta);
     const flushed = this.#flush(writes, { index: at.index, term: at.term }).catch((error) => {
       // It is unknown what has reached the disk, so later flushes fail too. Reads still work.
-      this.#failure = asDamage(error, stateCorrupt, statePath(this.generation));
+      this.#failure = asCorruption(error, stateCorrupt, statePath(this.generation));
       throw this.#failure;
     });
     this.#flushed = flushed.catch(() => {});
@@ -432,8 +433,8 @@ export class StateBackend {
   async scan(visit: (key: Uint8Array, value: Uint8Array) => void): Promise<void> {
     const pin = this.#pin();
     const path = statePath(this.generation);
-    const found = new Tally();
-    const space = new Space();
+    const found = new KeyspaceChecksum();
+    const space = new SpaceTracker();
     const unpacker = new Unpacker();
     let bytes = 0;
     let deadBytes = 0;
@@ -448,9 +449,9 @@ export class StateBackend {
       for await (const pairs of readAhead(pin.snapshot.iterate({}), 1000)) {
         for (const [key, stored] of pairs) {
           const value = openRecord(key, stored, this.#checksum);
-          if (value === undefined || key.length === 0) throw damagedRecord(path, key);
+          if (value === undefined || key.length === 0) throw corruptRecord(path, key);
           if (key[0] === META_KEY[0]) {
-            if (key.length !== META_KEY.length) throw damagedRecord(path, key);
+            if (key.length !== META_KEY.length) throw corruptRecord(path, key);
             metaSeen = true;
             continue;
           }
@@ -458,10 +459,10 @@ export class StateBackend {
           const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
             count(main, REVISION_KEY_BYTES + record.length, isDropped);
             if (isDropped) return;
-            const whole = this.#whole(record);
-            if (whole === undefined) throw damagedRecord(path, revisionKey(main, sub));
+            const whole = this.#withValue(record);
+            if (whole === undefined) throw corruptRecord(path, revisionKey(main, sub));
             bytes += whole.length - record.length;
-            if (whole instanceof LongRecord) pointers.push([pointerIn(record), main]);
+            if (whole instanceof LargeRecord) pointers.push([pointerIn(record), main]);
             visit(revisionKey(main, sub), bytesOf(whole).subarray(RECORD_CRC_BYTES));
           });
           if (isPacked) continue;
@@ -470,7 +471,7 @@ export class StateBackend {
           visit(key, value);
         }
       }
-      const difference = metaSeen ? pin.meta.tally.differs(found) : "its own record is missing";
+      const difference = metaSeen ? pin.meta.tally.describeMismatch(found) : "its own record is missing";
       if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
       if (pin.meta !== this.#meta) return;
       this.#recordBytes = bytes;
@@ -478,12 +479,12 @@ export class StateBackend {
       // A flush in flight changes the known blocks, so keep those.
       if (this.#flushing === undefined) {
         this.#blocks = new Blocks(unpacker.blocks);
-        this.#values?.forget();
-        for (const [pointer, main] of pointers) this.#values?.hold(pointer, main);
+        this.#values?.resetLiveCounts();
+        for (const [pointer, main] of pointers) this.#values?.retain(pointer, main);
       }
       if (this.#isClean) this.#space = space;
     } catch (error) {
-      throw asDamage(error, stateCorrupt, path);
+      throw asCorruption(error, stateCorrupt, path);
     } finally {
       await pin.drop();
     }
@@ -495,20 +496,20 @@ export class StateBackend {
     const path = statePath(this.generation);
     const checksum = this.#checksum;
     const whole = (record: Uint8Array): Uint8Array | undefined => {
-      const found = this.#whole(record);
+      const found = this.#withValue(record);
       return found && bytesOf(found);
     };
     let closed: Promise<void> | undefined;
     return {
       index: pin.meta.index,
       term: pin.meta.term,
-      stream: (session, takesBlocks) =>
-        this.#streamWhileOpen(streamOf(pin.snapshot, path, session, checksum, whole, takesBlocks)),
+      stream: (session, acceptsBlocks) =>
+        this.#streamWhileOpen(streamOf(pin.snapshot, path, session, checksum, whole, acceptsBlocks)),
       read: async (key) => {
         const pair = await this.#whileOpen(() => firstPair(pin.snapshot.iterate({ gte: key })));
         if (pair === undefined || !equalBytes(pair[0], key)) return undefined;
         const value = openRecord(key, pair[1], checksum);
-        if (value === undefined) throw damagedRecord(path, key);
+        if (value === undefined) throw corruptRecord(path, key);
         return value;
       },
       close: () => {
@@ -529,12 +530,12 @@ export class StateBackend {
    * nothing: retry later. One call at a time.
    */
   async reclaim(): Promise<boolean> {
-    const goesOn = (): boolean => this.#closed === undefined && this.#readers === 0;
-    if (!goesOn()) return false;
+    const shouldContinue = (): boolean => this.#closed === undefined && this.#readers === 0;
+    if (!shouldContinue()) return false;
     this.droppedBytes = 0;
     await this.sweep();
     try {
-      return await this.#space.reclaim(this.#database, this.#meta.tally.highestMain + 1, goesOn);
+      return await this.#space.reclaim(this.#database, this.#meta.tally.highestMain + 1, shouldContinue);
     } catch (error) {
       if (this.#closed === undefined) throw error;
       return false;
@@ -597,18 +598,18 @@ export class StateBackend {
     if (block === undefined) return this.#stored(revisionKey(main, sub));
     const record = this.#recordIn(block, main, sub);
     if (record === undefined) return undefined;
-    const whole = this.#whole(record);
-    if (whole === undefined) throw damagedRecord(statePath(this.generation), revisionKey(main, sub));
+    const whole = this.#withValue(record);
+    if (whole === undefined) throw corruptRecord(statePath(this.generation), revisionKey(main, sub));
     // Return a copy. A view would keep the whole block in memory.
     return whole === record ? record.slice() : whole;
   }
 
   /** A view of the block. */
   #recordIn(block: Block, main: number, sub: number): Uint8Array | undefined {
-    const place = block.placeOf(main, sub);
-    if (block.isDropped(place)) return undefined;
+    const slot = block.slotOf(main, sub);
+    if (block.isDropped(slot)) return undefined;
     const opened = this.#open(block);
-    return opened && recordIn(opened, place);
+    return opened && recordIn(opened, slot);
   }
 
   #open(block: Block): Uint8Array | undefined {
@@ -621,12 +622,12 @@ export class StateBackend {
   }
 
   /** Returns a record of a block together with its value. `undefined` if the value is corrupt or missing. */
-  #whole(record: Uint8Array): RevisionRecord | undefined {
+  #withValue(record: Uint8Array): RevisionRecord | undefined {
     this.#requireOpen();
-    if (!isApart(record)) return record;
+    if (!isInValueLog(record)) return record;
     const pointer = pointerIn(record);
     const value = this.#values?.read(pointer);
-    return value && new LongRecord(record.slice(0, -POINTER_BYTES), value, pointer.crc);
+    return value && new LargeRecord(record.slice(0, -POINTER_BYTES), value, pointer.crc);
   }
 
   /** Removes value log segments that nothing points to, neither the database nor a snapshot of it. */
@@ -643,10 +644,10 @@ export class StateBackend {
     try {
       stored = this.#database.getSync(key);
     } catch (error) {
-      throw asDamage(error, stateCorrupt, path);
+      throw asCorruption(error, stateCorrupt, path);
     }
     if (stored === undefined) return undefined;
-    if (openRecord(key, stored, this.#checksum) === undefined) throw damagedRecord(path, key);
+    if (openRecord(key, stored, this.#checksum) === undefined) throw corruptRecord(path, key);
     return stored;
   }
 
@@ -665,9 +666,9 @@ export class StateBackend {
     const { block, named } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
     const writer = this.#database.writer();
-    let gathered: Gathered;
+    let effects: FlushEffects;
     try {
-      gathered = await this.#gather(writes, meta.tally, writer);
+      effects = await this.#buildBatch(writes, meta.tally, writer);
       writer.put(META_KEY, encodeMeta(meta, this.#checksum));
     } catch (error) {
       await writer.abandon();
@@ -675,16 +676,16 @@ export class StateBackend {
     }
     await writer.write({ sync: true });
     this.#meta = meta;
-    this.#recordBytes += gathered.grown;
-    this.droppedBytes += gathered.freed;
-    this.#blocks?.change(gathered.added, gathered.gone);
+    this.#recordBytes += effects.grown;
+    this.droppedBytes += effects.freed;
+    this.#blocks?.change(effects.added, effects.gone);
     this.#flushingBytes = 0;
-    this.#takenBytes = 0;
+    this.#flushingBufferBytes = 0;
     this.#flushing = undefined;
     // The log may be compacted from now on, but the cache and the history keep these records.
     releaseEntries(block.records);
     // Update the cache only now: LevelDB must have the new records before the cache may evict them.
-    this.#cache.absorb(named, block);
+    this.#cache.addFlushed(named, block);
     this.#opened = undefined;
     const pinned = this.#pinned;
     this.#pinned = undefined;
@@ -693,7 +694,11 @@ export class StateBackend {
   }
 
   /** Builds the write batch of a flush, without the metadata record. */
-  async #gather({ block, named, drops }: WriteBatch, tally: Tally, writer: DatabaseWriter): Promise<Gathered> {
+  async #buildBatch(
+    { block, named, drops }: WriteBatch,
+    tally: KeyspaceChecksum,
+    writer: DatabaseWriter,
+  ): Promise<FlushEffects> {
     let grown = 0;
     let freed = 0;
     let bytes = 0;
@@ -708,30 +713,30 @@ export class StateBackend {
       writer.put(key, stored);
     };
     const packer = new Packer(this.#checksum, put);
-    const due = this.#values?.due();
+    const due = this.#values?.nextToCollect();
     let writesValues = due !== undefined;
     if (writesValues) await this.#values?.begin();
-    for (let place = 0; place < block.length; place++) {
-      const record = block.records[place]!;
+    for (let slot = 0; slot < block.length; slot++) {
+      const record = block.records[slot]!;
       if (record === ABSENT) continue;
-      const main = block.mainAt(place);
-      const sub = block.subAt(place);
-      if (!tally.rise(main, sub)) {
+      const main = block.mainAt(slot);
+      const sub = block.subAt(slot);
+      if (!tally.advanceHighest(main, sub)) {
         fail("state", `revision ${main}.${sub} is not above all that were written`);
       }
-      if (record instanceof LongRecord) {
+      if (record instanceof LargeRecord) {
         const logged = this.#values!.find(record.value);
         if (logged === undefined && !writesValues) {
           writesValues = true;
           await this.#values!.begin();
         }
-        packer.add(main, sub, this.#storeApart(main, record, logged), true);
+        packer.add(main, sub, this.#storeInValueLog(main, record, logged), true);
       } else packer.add(main, sub, record);
       grown += REVISION_KEY_BYTES + record.length;
-      if (endsSlice(record.length)) await writer.turn();
+      if (endsSlice(record.length)) await writer.yieldToEventLoop();
     }
     packer.end();
-    const thinned = new Set<Block>();
+    const shrunk = new Set<Block>();
     const key = new Uint8Array(REVISION_KEY_BYTES);
     for (let i = 0; i < drops.mains.length; i++) {
       const [main, sub] = [drops.mains[i]!, drops.subs[i]!];
@@ -745,35 +750,35 @@ export class StateBackend {
         this.#space.drop(main, size);
         freed += size;
       } else {
-        const place = holder.placeOf(main, sub);
-        if (size >= LONG_VALUE) size = this.#dropApart(holder, place, size);
-        holder.drop(place, size);
+        const slot = holder.slotOf(main, sub);
+        if (size >= LARGE_VALUE) size = this.#dropFromValueLog(holder, slot, size);
+        holder.drop(slot, size);
         this.#deadBytes += size;
-        thinned.add(holder);
+        shrunk.add(holder);
       }
-      if (endsSlice(ALONE_BYTES)) await writer.turn();
+      if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
     }
-    const moved = due === undefined ? new Map<Block, Uint8Array>() : await this.#move(due, writer, endsSlice);
+    const moved = due === undefined ? new Map<Block, Uint8Array>() : await this.#relocateValues(due, writer, endsSlice);
     if (writesValues) await this.#values?.write();
     for (const [moving, record] of moved) {
-      if (thinned.has(moving)) continue;
+      if (shrunk.has(moving)) continue;
       tally.subtractSealed(moving.key, moving.crc);
       moving.crc = this.#add(moving.key, record, tally, writer);
     }
     const gone = new Set<Block>();
-    for (const thin of thinned) {
-      if (thin.living === 0) gone.add(thin);
-      if (thin.living <= thin.dead) {
-        this.#space.drop(thin.main, thin.deadBytes);
-        this.#deadBytes -= thin.deadBytes;
-        freed += thin.deadBytes;
+    for (const shrunkBlock of shrunk) {
+      if (shrunkBlock.live === 0) gone.add(shrunkBlock);
+      if (shrunkBlock.live <= shrunkBlock.dead) {
+        this.#space.drop(shrunkBlock.main, shrunkBlock.deadBytes);
+        this.#deadBytes -= shrunkBlock.deadBytes;
+        freed += shrunkBlock.deadBytes;
       }
-      this.#thin(thin, moved.get(thin), tally, writer);
-      if (endsSlice(ALONE_BYTES)) await writer.turn();
+      this.#persistDrops(shrunkBlock, moved.get(shrunkBlock), tally, writer);
+      if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
     }
     for (const [name, record] of named) {
       grown += this.#replace(fromByteString(name), record, tally, writer);
-      if (endsSlice(ALONE_BYTES + record.length)) await writer.turn();
+      if (endsSlice(RECORD_COST_BYTES + record.length)) await writer.yieldToEventLoop();
     }
     return { grown, freed, added: packer.blocks, gone };
   }
@@ -782,9 +787,9 @@ export class StateBackend {
    * Stores the value of a record in the value log, unless the WAL already has it at `logged`. Returns the record with a
    * pointer instead of the value.
    */
-  #storeApart(main: number, { head, value, crc }: LongRecord, logged: ReturnType<Values["find"]>): Uint8Array {
+  #storeInValueLog(main: number, { head, value, crc }: LargeRecord, logged: ReturnType<ValueLog["find"]>): Uint8Array {
     const pointer = logged === undefined ? this.#values!.put(value, crc) : { ...logged, crc };
-    this.#values!.hold(pointer, main);
+    this.#values!.retain(pointer, main);
     const short = new Uint8Array(head.length + POINTER_BYTES);
     short.set(head);
     putPointer(short, head.length, pointer);
@@ -795,10 +800,10 @@ export class StateBackend {
    * Releases the value of a dropped revision, if it is in the value log. Returns how many bytes the database itself
    * holds of the revision.
    */
-  #dropApart(block: Block, place: number, size: number): number {
+  #dropFromValueLog(block: Block, slot: number, size: number): number {
     const stored = this.#open(block);
-    const record = stored === undefined ? undefined : recordIn(stored, place);
-    if (record === undefined || !isApart(record)) return size;
+    const record = stored === undefined ? undefined : recordIn(stored, slot);
+    if (record === undefined || !isInValueLog(record)) return size;
     const value = pointerIn(record);
     this.#values?.drop(value);
     return storedLength(size, value.length);
@@ -808,33 +813,33 @@ export class StateBackend {
    * Value log garbage collection: copies the live values out of a segment. Returns the blocks that point to them, with
    * the new pointers.
    */
-  async #move(
+  async #relocateValues(
     from: ValueSegment,
     writer: DatabaseWriter,
     endsSlice: (cost: number) => boolean,
   ): Promise<Map<Block, Uint8Array>> {
     const moved = new Map<Block, Uint8Array>();
     for (const block of this.#blocks!.between(from.first, from.last)) {
-      const stored = block.refers && block.living > 0 ? this.#stored(block.key)?.slice() : undefined;
+      const stored = block.hasPointers && block.live > 0 ? this.#stored(block.key)?.slice() : undefined;
       if (stored === undefined) continue;
-      if (endsSlice(stored.length)) await writer.turn();
+      if (endsSlice(stored.length)) await writer.yieldToEventLoop();
       const moving: (readonly [place: number, record: Uint8Array])[] = [];
-      eachPlace(stored, (place, at, end) => {
+      forEachSlot(stored, (slot, at, end) => {
         const record = stored.subarray(at, end);
-        if (record.length <= RECORD_CRC_BYTES || !isApart(record) || block.isDropped(place)) return;
-        if (pointerIn(record).segment === from.name) moving.push([place, record]);
+        if (record.length <= RECORD_CRC_BYTES || !isInValueLog(record) || block.isDropped(slot)) return;
+        if (pointerIn(record).segment === from.name) moving.push([slot, record]);
       });
-      for (const [place, record] of moving) {
+      for (const [slot, record] of moving) {
         const old = pointerIn(record);
         const value = this.#values!.read(old);
-        const main = block.mainAt(place);
-        if (value === undefined) throw damagedRecord(statePath(this.generation), revisionKey(main, block.subAt(place)));
+        const main = block.mainAt(slot);
+        if (value === undefined) throw corruptRecord(statePath(this.generation), revisionKey(main, block.subAt(slot)));
         const next = this.#values!.put(value, old.crc);
         this.#values!.drop(old);
-        this.#values!.hold(next, main);
+        this.#values!.retain(next, main);
         putPointer(record, record.length - POINTER_BYTES, next);
         moved.set(block, stored);
-        if (endsSlice(value.length)) await writer.turn();
+        if (endsSlice(value.length)) await writer.yieldToEventLoop();
       }
     }
     return moved;
@@ -844,12 +849,12 @@ export class StateBackend {
    * Persists that revisions of a block were dropped: removes the block, rewrites it, or writes its note. `moved` is the
    * block with the new pointers to its values, if some were relocated.
    */
-  #thin(block: Block, moved: Uint8Array | undefined, tally: Tally, writer: DatabaseWriter): void {
+  #persistDrops(block: Block, moved: Uint8Array | undefined, tally: KeyspaceChecksum, writer: DatabaseWriter): void {
     const { key, noteKey } = block;
-    const isNoted = block.living > block.dead;
+    const isNoted = block.live > block.dead;
     if (!isNoted || moved !== undefined) {
       let record = moved;
-      if (!isNoted && block.living > 0) {
+      if (!isNoted && block.live > 0) {
         const stored = moved ?? this.#stored(key);
         if (stored === undefined) {
           throw stateCorrupt(`${statePath(this.generation)}: record ${key.join(".")} is missing`);
@@ -869,11 +874,11 @@ export class StateBackend {
   }
 
   /** Writes or deletes a record, and updates the key space checksums. Returns by how many bytes the records grow. */
-  #replace(key: Uint8Array, record: Uint8Array, tally: Tally, writer: DatabaseWriter): number {
+  #replace(key: Uint8Array, record: Uint8Array, tally: KeyspaceChecksum, writer: DatabaseWriter): number {
     const old = this.#database.getSync(key);
     let grown = 0;
     if (old !== undefined) {
-      if (openRecord(key, old, this.#checksum) === undefined) throw damagedRecord(statePath(this.generation), key);
+      if (openRecord(key, old, this.#checksum) === undefined) throw corruptRecord(statePath(this.generation), key);
       tally.subtract(key, old);
       grown -= key.length + old.length;
     }
@@ -888,7 +893,7 @@ export class StateBackend {
   }
 
   /** Writes a record and returns its checksum. */
-  #add(key: Uint8Array, record: Uint8Array, tally: Tally, writer: DatabaseWriter): number {
+  #add(key: Uint8Array, record: Uint8Array, tally: KeyspaceChecksum, writer: DatabaseWriter): number {
     sealInPlace(key, record, this.#checksum);
     tally.add(key, record);
     writer.put(key, record);
@@ -896,9 +901,9 @@ export class StateBackend {
   }
 }
 
-function written({ block }: WriteBatch, main: number, sub: number): RevisionRecord | undefined {
-  const place = block.find(main, sub);
-  return place < 0 ? undefined : block.records[place];
+function bufferedRevision({ block }: WriteBatch, main: number, sub: number): RevisionRecord | undefined {
+  const slot = block.find(main, sub);
+  return slot < 0 ? undefined : block.records[slot];
 }
 
 /** The size of a record with its key. 0 for a delete. */
@@ -936,7 +941,7 @@ export async function createState(
   checksum: Checksum,
 ): Promise<void> {
   const database = await disk.openDatabase(path, { create: true });
-  const tally = new Tally();
+  const tally = new KeyspaceChecksum();
   let writer = database.writer();
   let bytes = 0;
   const put = (key: Uint8Array, stored: Uint8Array): void => {
@@ -950,8 +955,8 @@ export async function createState(
       if (!(key[0]! < META_KEY[0]!)) fail("state", `no record may have the key ${key.join(".")}`);
       if (key[0] === REVISION_SPACE) {
         const [main, sub] = [mainOf(key), get32(key, 9)];
-        tally.rise(main, sub);
-        packer.add(main, sub, roomyRecord(value));
+        tally.advanceHighest(main, sub);
+        packer.add(main, sub, withHeadroom(value));
       } else put(key, sealRecord(key, value, checksum));
       if (bytes < CREATE_BATCH_BYTES) continue;
       // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.

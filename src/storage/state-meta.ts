@@ -4,7 +4,7 @@ import type { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type Term, term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import { stateCorrupt, tooNew } from "./corruption.ts";
-import { Tally } from "./keyspace-checksum.ts";
+import { KeyspaceChecksum } from "./keyspace-checksum.ts";
 import { openRecord, sealRecord } from "./state-record.ts";
 
 /** Sorts after all other keys. */
@@ -14,7 +14,7 @@ const META_VERSION = 1;
 export interface StateMeta {
   readonly index: LogIndex;
   readonly term: Term;
-  readonly tally: Tally;
+  readonly tally: KeyspaceChecksum;
 }
 
 export function encodeMeta({ index, term: appliedTerm, tally }: StateMeta, checksum: Checksum): Uint8Array {
@@ -28,7 +28,7 @@ export function encodeMeta({ index, term: appliedTerm, tally }: StateMeta, check
 
 export function decodeMeta(stored: Uint8Array, path: string, checksum: Checksum): StateMeta {
   const payload = openRecord(META_KEY, stored, checksum);
-  if (payload === undefined) throw damagedRecord(path, META_KEY);
+  if (payload === undefined) throw corruptRecord(path, META_KEY);
   const version = payload[0] ?? 0;
   if (version > META_VERSION) throw tooNew(path, version, META_VERSION);
   try {
@@ -36,13 +36,13 @@ export function decodeMeta(stored: Uint8Array, path: string, checksum: Checksum)
     return {
       index: logIndex(readCounter(view, 1)),
       term: term(readCounter(view, 9)),
-      tally: Tally.decode(payload, 17),
+      tally: KeyspaceChecksum.decode(payload, 17),
     };
   } catch (error) {
     throw stateCorrupt(`${path}: its own record is malformed`, {}, error);
   }
 }
 
-export function damagedRecord(path: string, key: Uint8Array): StoreError {
+export function corruptRecord(path: string, key: Uint8Array): StoreError {
   return stateCorrupt(`${path}: the checksum of record ${[...key].join(".")} does not match`);
 }

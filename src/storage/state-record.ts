@@ -8,13 +8,13 @@ import type { Checksum } from "../platform/checksum.ts";
 export const RECORD_CRC_BYTES = 4;
 
 export function sealRecord(key: Uint8Array, payload: Uint8Array, checksum: Checksum): Uint8Array {
-  const stored = roomyRecord(payload);
+  const stored = withHeadroom(payload);
   sealInPlace(key, stored, checksum);
   return stored;
 }
 
 /** A copy of the payload, with headroom for the checksum in front of it. */
-export function roomyRecord(payload: Uint8Array): Uint8Array {
+export function withHeadroom(payload: Uint8Array): Uint8Array {
   const record = new Uint8Array(RECORD_CRC_BYTES + payload.length);
   record.set(payload, RECORD_CRC_BYTES);
   return record;

@@ -7,7 +7,7 @@ import type { RevisionRecord } from "../base/large-record.ts";
 import { type RecordName, type RevisionList, revisionName } from "./revision-list.ts";
 
 /** Once the newest segment has more than this fraction of the budget, a new one begins. */
-const SHARE = 1 / 16;
+const SEGMENT_FRACTION = 1 / 16;
 const OVERHEAD_BYTES = 100;
 /** A sentinel for a value that is known to be missing. Every record is longer. */
 export const ABSENT: Uint8Array = new Uint8Array(0);
@@ -38,7 +38,7 @@ export class ValueCache {
     for (let i = newest; i >= 0; i--) {
       const value = this.#segments[i]!.values.get(name);
       if (value === undefined) continue;
-      if (2 * i < newest) this.set(name, kept(value));
+      if (2 * i < newest) this.set(name, ownCopy(value));
       return value;
     }
     return undefined;
@@ -54,29 +54,29 @@ export class ValueCache {
         if (place >= 0) value = block.records[place];
       }
       if (value === undefined) continue;
-      if (2 * i < newest) this.setRevision(main, sub, kept(value));
+      if (2 * i < newest) this.setRevision(main, sub, ownCopy(value));
       return value;
     }
     return undefined;
   }
 
   set(name: string, value: Uint8Array): void {
-    const segment = this.#open();
+    const segment = this.#activeSegment();
     this.#put(segment, segment.values, name, value);
   }
 
   setRevision(main: number, sub: number, value: RevisionRecord): void {
-    const segment = this.#open();
+    const segment = this.#activeSegment();
     this.#put(segment, segment.revisions, revisionName(main, sub), value);
   }
 
   /** Adds the records of a flush, which replace older ones. May keep `block` itself, and append to it later. */
-  absorb(values: ReadonlyMap<string, Uint8Array>, block: RevisionList): void {
+  addFlushed(values: ReadonlyMap<string, Uint8Array>, block: RevisionList): void {
     let bytes = 0;
     for (const record of block.records) bytes += weightOf(record);
     if (block.length > 0) {
-      let segment = this.#open();
-      if (segment.block !== undefined && bytes < SHARE * this.#budgetBytes) segment.block.append(block);
+      let segment = this.#activeSegment();
+      if (segment.block !== undefined && bytes < SEGMENT_FRACTION * this.#budgetBytes) segment.block.append(block);
       else {
         if (segment.block !== undefined) this.#segments.push((segment = newSegment()));
         segment.block = block;
@@ -93,9 +93,9 @@ export class ValueCache {
   }
 
   /** The segment for new values. */
-  #open(): CacheSegment {
+  #activeSegment(): CacheSegment {
     let segment = this.#segments.at(-1)!;
-    if (segment.bytes > SHARE * this.#budgetBytes) {
+    if (segment.bytes > SEGMENT_FRACTION * this.#budgetBytes) {
       segment = newSegment();
       this.#segments.push(segment);
     }
@@ -117,7 +117,7 @@ function newSegment(): CacheSegment {
 }
 
 /** Copies a value that is promoted to the newest segment. As a view, it might keep a much larger buffer in memory. */
-function kept<V extends RevisionRecord>(value: V): V {
+function ownCopy<V extends RevisionRecord>(value: V): V {
   return value === ABSENT ? value : (value.slice() as V);
 }
 

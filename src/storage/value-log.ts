@@ -24,21 +24,22 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseLog, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { recordKey } from "./wal-record.ts";
-import { type FoundSegment, removeSegment, type SegmentKeeper } from "./wal-segments.ts";
+import { type FoundSegment, removeSegment, type SegmentObserver } from "./wal-segments.ts";
 
-/** Values up to `ALONE_BYTES` share records of up to this size. Few records are cheaper to write and to read. */
+/** Values up to `OWN_RECORD_BYTES` share records of up to this size. Few records are cheaper to write and to read. */
 const CHUNK_BYTES = 256 << 10;
 /** A value that is larger than this has a record of its own. */
-const ALONE_BYTES: number = CHUNK_BYTES / 16;
+const OWN_RECORD_BYTES: number = CHUNK_BYTES / 16;
 /** LevelDB's write buffer, as a multiple of a segment's size. It is so large that LevelDB never writes a table. */
 const BUFFER_SEGMENTS = 8;
 const VALUES = "values";
 const WAL = "wal";
 /** Added to the number of a WAL segment. Lower numbers are segments in `values/`. */
-const OF_LOG = 0x8000_0000;
+const WAL_SEGMENT_FLAG = 0x8000_0000;
 const SEGMENT = /^\d+$/;
 
-const pathOf = (name: number): string => (name < OF_LOG ? `${VALUES}/${name}` : `${WAL}/${name - OF_LOG}`);
+const pathOf = (name: number): string =>
+  name < WAL_SEGMENT_FLAG ? `${VALUES}/${name}` : `${WAL}/${name - WAL_SEGMENT_FLAG}`;
 
 /** Where a value is, and its checksum. */
 export interface ValuePointer {
@@ -74,28 +75,28 @@ export function pointerIn(bytes: Uint8Array): ValuePointer {
 }
 
 /** The location of an entry in the WAL. In memory, the entry is at `from` to `end` of a buffer. */
-interface Logged extends Pick<ValuePointer, "segment" | "record" | "at"> {
+interface EntryLocation extends Pick<ValuePointer, "segment" | "record" | "at"> {
   readonly from: number;
   readonly end: number;
 }
 
-type Source = Pick<DatabaseLog, "getSync" | "rest">;
+type Source = Pick<DatabaseLog, "getSync" | "closeFile">;
 
 export interface ValueSegment {
   readonly name: number;
   /** `undefined` if the segment is corrupt. Then no value of it may be live. */
   source: Source | undefined;
-  /** Set if `Values` must close it. */
+  /** Set if `ValueLog` must close it. */
   database: Database | undefined;
   /** The WAL still writes to this segment, or needs its records. */
-  isNeeded: boolean;
+  isNeededByWal: boolean;
   /** A start has opened this segment, so LevelDB has rewritten it as tables. Each read then copies a whole record. */
   readonly hasTables: boolean;
   /** The WAL has written a large value to this segment. */
   hasValues: boolean;
   bytes: number;
   /** The bytes of the live values: those that the state points to. */
-  living: number;
+  liveBytes: number;
   /** All these values belong to revisions from `first` to `last`. */
   first: number;
   last: number;
@@ -107,7 +108,7 @@ interface CurrentSegment {
   records: number;
 }
 
-export interface ValuesOptions {
+export interface ValueLogOptions {
   readonly disk: Disk;
   readonly checksum: Checksum;
   readonly segmentBytes: number;
@@ -115,11 +116,11 @@ export interface ValuesOptions {
   readonly log?: Logger | undefined;
 }
 
-export class Values implements SegmentKeeper {
-  readonly #o: ValuesOptions;
+export class ValueLog implements SegmentObserver {
+  readonly #o: ValueLogOptions;
   readonly #segments: Map<number, ValueSegment>;
   /** For each buffer in memory: where the WAL has the entries in it, ascending by `from`. */
-  readonly #logged = new WeakMap<ArrayBufferLike, Logged[]>();
+  readonly #entryLocations = new WeakMap<ArrayBufferLike, EntryLocation[]>();
   /** The records that recovery has read, until their values are relocated. They share their memory with the entries. */
   #recovered: ReadonlyMap<number, Uint8Array>;
   /** True once the live values are counted. Until then no segment may be removed. */
@@ -134,28 +135,28 @@ export class Values implements SegmentKeeper {
   #reading: Source | undefined;
 
   private constructor(
-    options: ValuesOptions,
+    options: ValueLogOptions,
     found: readonly ValueSegment[],
     recovered: ReadonlyMap<number, Uint8Array>,
   ) {
     this.#o = options;
     this.#recovered = recovered;
     this.#segments = new Map(found.map((segment) => [segment.name, segment]));
-    this.#next = Math.max(0, ...found.map(({ name }) => name % OF_LOG)) + 1;
+    this.#next = Math.max(0, ...found.map(({ name }) => name % WAL_SEGMENT_FLAG)) + 1;
   }
 
   /** `log` has the segments that recovery has opened, and `records` the records that it has read from them. */
   static async open(
-    options: ValuesOptions,
+    options: ValueLogOptions,
     log: readonly FoundSegment[],
     records: ReadonlyMap<number, Uint8Array> = new Map(),
-  ): Promise<Values> {
+  ): Promise<ValueLog> {
     const { disk } = options;
     const found: ValueSegment[] = log.map(({ name, database, bytes }) => ({
-      ...emptySegment(name + OF_LOG),
+      ...emptySegment(name + WAL_SEGMENT_FLAG),
       source: readerOf(database),
       bytes,
-      isNeeded: true,
+      isNeededByWal: true,
       hasTables: true,
     }));
     try {
@@ -165,19 +166,23 @@ export class Values implements SegmentKeeper {
       }
       for (const name of await disk.list(WAL)) {
         const isOlder = SEGMENT.test(name) && Number(name) < log[0]!.name;
-        if (isOlder) found.push(await openSegment(disk, Number(name) + OF_LOG));
+        if (isOlder) found.push(await openSegment(disk, Number(name) + WAL_SEGMENT_FLAG));
       }
     } catch (error) {
       await Promise.allSettled(found.map(({ database }) => database?.close()));
       throw error;
     }
-    return new Values(options, found, records);
+    return new ValueLog(options, found, records);
   }
 
   // --- WAL segments ---
 
-  began(name: number, database: Database): void {
-    const segment: ValueSegment = { ...emptySegment(name + OF_LOG), source: readerOf(database), isNeeded: true };
+  onCreated(name: number, database: Database): void {
+    const segment: ValueSegment = {
+      ...emptySegment(name + WAL_SEGMENT_FLAG),
+      source: readerOf(database),
+      isNeededByWal: true,
+    };
     this.#segments.set(segment.name, segment);
     this.#o.disk.openLog(pathOf(segment.name)).then(
       (log) => {
@@ -187,8 +192,8 @@ export class Values implements SegmentKeeper {
     );
   }
 
-  async filled(name: number, bytes: number): Promise<boolean> {
-    const segment = this.#segments.get(name + OF_LOG)!;
+  async onFull(name: number, bytes: number): Promise<boolean> {
+    const segment = this.#segments.get(name + WAL_SEGMENT_FLAG)!;
     segment.bytes = bytes;
     // A segment without large values is never read, so skip the search for its records.
     if (!segment.hasValues && !segment.hasTables) return true;
@@ -197,25 +202,25 @@ export class Values implements SegmentKeeper {
     return log !== undefined;
   }
 
-  released(name: number, database: Database | undefined): boolean {
-    const segment = this.#segments.get(name + OF_LOG);
+  onReleased(name: number, database: Database | undefined): boolean {
+    const segment = this.#segments.get(name + WAL_SEGMENT_FLAG);
     // The WAL has tried before to remove this segment.
     if (segment === undefined) return true;
     if (this.#isCounted && segment.last < 0) {
       this.#segments.delete(segment.name);
       return true;
     }
-    segment.isNeeded = false;
+    segment.isNeededByWal = false;
     segment.database = database;
     return false;
   }
 
   /** The WAL has written an entry: its bytes begin at `at` in that record. */
-  logged(entry: Uint8Array, segment: number, record: number, at: number): void {
+  onEntryWritten(entry: Uint8Array, segment: number, record: number, at: number): void {
     const from = entry.byteOffset;
-    const one = { segment: segment + OF_LOG, record, at, from, end: from + entry.length };
-    const others = this.#logged.get(entry.buffer);
-    if (others === undefined) this.#logged.set(entry.buffer, [one]);
+    const one = { segment: segment + WAL_SEGMENT_FLAG, record, at, from, end: from + entry.length };
+    const others = this.#entryLocations.get(entry.buffer);
+    if (others === undefined) this.#entryLocations.set(entry.buffer, [one]);
     else {
       // Nearly always, the new entry comes after the others.
       let place = others.length;
@@ -230,7 +235,7 @@ export class Values implements SegmentKeeper {
   /** Returns the location of a value in the WAL. `value` must be a view of the entry's own array, and not a copy. */
   find(value: Uint8Array): Omit<ValuePointer, "crc"> | undefined {
     const from = value.byteOffset;
-    const entries = this.#logged.get(value.buffer) ?? [];
+    const entries = this.#entryLocations.get(value.buffer) ?? [];
     let low = 0;
     let high = entries.length;
     while (low < high) {
@@ -250,23 +255,23 @@ export class Values implements SegmentKeeper {
 
   /** Bytes of the segments that stay only for their values. */
   get bytes(): number {
-    return this.#sum(({ isNeeded, bytes }) => (isNeeded ? 0 : bytes));
+    return this.#sum(({ isNeededByWal, bytes }) => (isNeededByWal ? 0 : bytes));
   }
 
   /** Bytes of the live values in these segments. */
-  get living(): number {
-    return this.#sum(({ isNeeded, living }) => (isNeeded ? 0 : living));
+  get liveBytes(): number {
+    return this.#sum(({ isNeededByWal, liveBytes: living }) => (isNeededByWal ? 0 : living));
   }
 
   /** `undefined` if the value is missing or corrupt. Throws `DISK_FAILED` if it cannot be read now. */
   read({ segment, record, at, length, crc }: ValuePointer): Uint8Array | undefined {
     let value: Uint8Array | undefined;
     try {
-      const known = segment < OF_LOG ? undefined : this.#recovered.get(record);
+      const known = segment < WAL_SEGMENT_FLAG ? undefined : this.#recovered.get(record);
       if (known !== undefined) value = known.slice(at, at + length);
       else value = this.#readFrom(this.#segments.get(segment)?.source)?.getSync(recordKey(record), at, length);
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isCorruption(error)) throw error;
     }
     return value !== undefined && this.#o.checksum(value) === crc ? value : undefined;
   }
@@ -295,7 +300,7 @@ export class Values implements SegmentKeeper {
     const { segment } = this.#current!;
     const { length } = value;
     segment.bytes += length;
-    if (length > ALONE_BYTES) {
+    if (length > OWN_RECORD_BYTES) {
       this.#endChunk();
       const record = this.#current!.records++;
       this.#writer!.put(recordKey(record), value);
@@ -319,10 +324,10 @@ export class Values implements SegmentKeeper {
   }
 
   /** Counts a value as live: the state points to it from now on. `main` is its revision. */
-  hold({ segment: name, length }: ValuePointer, main: number): void {
+  retain({ segment: name, length }: ValuePointer, main: number): void {
     const segment = this.#segments.get(name);
     if (segment === undefined) return;
-    segment.living += length;
+    segment.liveBytes += length;
     segment.first = Math.min(segment.first, main);
     segment.last = Math.max(segment.last, main);
   }
@@ -330,7 +335,7 @@ export class Values implements SegmentKeeper {
   /** The state no longer points to this value. */
   drop({ segment, length }: ValuePointer): void {
     const found = this.#segments.get(segment);
-    if (found !== undefined) found.living -= length;
+    if (found !== undefined) found.liveBytes -= length;
   }
 
   /**
@@ -338,18 +343,20 @@ export class Values implements SegmentKeeper {
    * other segments only when dead values take more space than live ones. The segment with the smallest live fraction
    * comes first, because there the fewest values have to be copied.
    */
-  due(): ValueSegment | undefined {
+  nextToCollect(): ValueSegment | undefined {
     if (!this.#isCounted) return undefined;
     // Without live values, there is nothing to relocate. Such a segment stays only while a snapshot of an older state
     // is open.
-    const dead = this.#sum(({ isNeeded, living, bytes }) => (isNeeded || living === 0 ? 0 : bytes - living));
-    const isWasteful = dead > this.#sum(({ living }) => living);
+    const dead = this.#sum(({ isNeededByWal, liveBytes: living, bytes }) =>
+      isNeededByWal || living === 0 ? 0 : bytes - living,
+    );
+    const isWasteful = dead > this.#sum(({ liveBytes: living }) => living);
     const current = this.#isFull ? undefined : this.#current?.segment;
     let best: ValueSegment | undefined;
     for (const segment of this.#segments.values()) {
-      if (segment === current || segment.living === 0) continue;
-      if (!segment.hasTables && (segment.isNeeded || !isWasteful)) continue;
-      if (best === undefined || segment.living * best.bytes < best.living * segment.bytes) best = segment;
+      if (segment === current || segment.liveBytes === 0) continue;
+      if (!segment.hasTables && (segment.isNeededByWal || !isWasteful)) continue;
+      if (best === undefined || segment.liveBytes * best.bytes < best.liveBytes * segment.bytes) best = segment;
     }
     return best;
   }
@@ -358,17 +365,17 @@ export class Values implements SegmentKeeper {
    * Sets all live counts to zero. Call this before the state is scanned again, or when a state without pointers
    * replaces it.
    */
-  forget(): void {
+  resetLiveCounts(): void {
     this.#isCounted = true;
-    for (const segment of this.#segments.values()) segment.living = 0;
+    for (const segment of this.#segments.values()) segment.liveBytes = 0;
   }
 
   /** Removes the segments without live values. Call this only if no reader has an older state open. */
   sweep(): Promise<void> {
     const current = this.#current;
     // Choose all segments now. The next flush lowers the counts before the new state is on disk.
-    const isEmpty = (one: ValueSegment): boolean => one.living === 0 && !one.isNeeded;
-    if (![...this.#segments.values()].some((one) => one.hasTables && one.living > 0)) this.#recovered = new Map();
+    const isEmpty = (one: ValueSegment): boolean => one.liveBytes === 0 && !one.isNeededByWal;
+    if (![...this.#segments.values()].some((one) => one.hasTables && one.liveBytes > 0)) this.#recovered = new Map();
     const empty = this.#isCounted ? [...this.#segments.values()].filter(isEmpty) : [];
     for (const segment of empty) {
       if (segment === current?.segment) {
@@ -394,7 +401,7 @@ export class Values implements SegmentKeeper {
   }
 
   #readFrom(source: Source | undefined): Source | undefined {
-    if (source !== this.#reading) this.#reading?.rest();
+    if (source !== this.#reading) this.#reading?.closeFile();
     this.#reading = source;
     return source;
   }
@@ -428,11 +435,11 @@ const emptySegment = (name: number): ValueSegment => ({
   name,
   source: undefined,
   database: undefined,
-  isNeeded: false,
+  isNeededByWal: false,
   hasTables: false,
   hasValues: false,
   bytes: 0,
-  living: 0,
+  liveBytes: 0,
   first: Infinity,
   last: -1,
 });
@@ -447,7 +454,7 @@ async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
     const database = await disk.openDatabase(path, { create: false });
     return { ...segment, source: readerOf(database), database, bytes: await database.sizeBytes(), hasTables: true };
   } catch (error) {
-    if (!isDamage(error)) throw error;
+    if (!isCorruption(error)) throw error;
     // If an earlier run has removed a part of this segment, no value in it is live. Otherwise the scan of the state
     // reports the corruption.
     return segment;
@@ -457,7 +464,8 @@ async function openSegment(disk: Disk, name: number): Promise<ValueSegment> {
 /**
  * False for errors that say nothing about the data. For example, a process may have too many open files for a while.
  */
-const isDamage = (error: unknown): boolean => StoreError.is(error, "DISK_FAILED") && error.details.reason !== "failed";
+const isCorruption = (error: unknown): boolean =>
+  StoreError.is(error, "DISK_FAILED") && error.details.reason !== "failed";
 
 /**
  * Reads from an open database. Caches the last record, which may have megabytes, because the next value is often in it.
@@ -476,6 +484,6 @@ function readerOf(database: Database): Source {
       }
       return from + length > found.length ? undefined : found.slice(from, from + length);
     },
-    rest() {},
+    closeFile() {},
   };
 }

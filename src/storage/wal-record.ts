@@ -34,17 +34,17 @@ export interface WalRecord {
   /** The live state is in the directory `state-<generation>`. */
   readonly generation: number;
   /** The last entry that was compacted out of the log. */
-  readonly released: EntryId;
+  readonly compacted: EntryId;
   /** Number of the oldest record that recovery needs. */
   readonly oldest: number;
   readonly hardState: HardState;
-  readonly cutFrom: LogIndex | undefined;
+  readonly truncateFrom: LogIndex | undefined;
   readonly install: SnapshotMeta | undefined;
   /**
    * Members that are known to have data. If one of them starts without data, it is not new: it has lost its data
    * (design section 6).
    */
-  readonly noted: readonly MemberId[];
+  readonly seenMembers: readonly MemberId[];
   readonly entries: readonly Entry[];
 }
 
@@ -53,14 +53,14 @@ export type DecodedRecord =
   | { readonly kind: "newer"; readonly version: number }
   | { readonly kind: "damaged"; readonly why: string };
 
-const FLAG = { vote: 1, cut: 2, install: 4, noted: 8 } as const;
+const FLAG = { vote: 1, truncate: 2, install: 4, seenMembers: 8 } as const;
 const ALL_FLAGS = 15;
 /** A kind's position is its number on disk: only append to this list. */
 const ENTRY_KINDS: readonly EntryKind[] = ["normal", "confChange"];
 /** Bytes of an entry's header: term, kind and length. */
-export const ENTRY_HEAD_BYTES = 13;
-const HEAD_BYTES = 100;
-const NO_ROOM = new Uint8Array(0);
+export const ENTRY_HEADER_BYTES = 13;
+const HEADER_BYTES = 100;
+const NO_BUFFER = new Uint8Array(0);
 
 /** A record's key: its number, big-endian, so that LevelDB sorts records by number. */
 export function recordKey(number: number): Uint8Array {
@@ -80,48 +80,48 @@ export function readRecordKey(key: Uint8Array): number | undefined {
 
 /**
  * Returns the record's bytes, its checksum, and the offset of the first entry's header. The next record repeats the
- * checksum. If the record fits into `room`, it is written there.
+ * checksum. If the record fits into `buffer`, it is written there.
  */
 export function encodeRecord(
   key: Uint8Array,
   record: WalRecord,
   previousCrc: number,
   checksum: Checksum,
-  room: Uint8Array = NO_ROOM,
+  buffer: Uint8Array = NO_BUFFER,
 ): { readonly bytes: Uint8Array; readonly crc: number; readonly entriesAt: number } {
-  const { identity, hardState, cutFrom, install, noted, entries } = record;
+  const { identity, hardState, truncateFrom, install, seenMembers, entries } = record;
   const conf = install === undefined ? undefined : encodeConf(install.conf);
-  let length = HEAD_BYTES + 4;
-  if (cutFrom !== undefined) length += 8;
+  let length = HEADER_BYTES + 4;
+  if (truncateFrom !== undefined) length += 8;
   if (conf !== undefined) length += 20 + conf.length;
-  if (noted.length > 0) length += 4 + 8 * noted.length;
+  if (seenMembers.length > 0) length += 4 + 8 * seenMembers.length;
   if (entries.length > 0) length += 8;
-  for (let i = 0; i < entries.length; i++) length += ENTRY_HEAD_BYTES + entries[i]!.data.length;
+  for (let i = 0; i < entries.length; i++) length += ENTRY_HEADER_BYTES + entries[i]!.data.length;
 
   // Only the header has bytes that are not written below, so only the header must be cleared.
-  const bytes = length <= room.length ? room.subarray(0, length).fill(0, 0, HEAD_BYTES) : new Uint8Array(length);
+  const bytes = length <= buffer.length ? buffer.subarray(0, length).fill(0, 0, HEADER_BYTES) : new Uint8Array(length);
   const view = viewOf(bytes);
   bytes[4] = RECORD_VERSION;
   bytes[5] =
     (hardState.votedFor === undefined ? 0 : FLAG.vote) |
-    (cutFrom === undefined ? 0 : FLAG.cut) |
+    (truncateFrom === undefined ? 0 : FLAG.truncate) |
     (conf === undefined ? 0 : FLAG.install) |
-    (noted.length === 0 ? 0 : FLAG.noted);
+    (seenMembers.length === 0 ? 0 : FLAG.seenMembers);
   view.setUint32(8, previousCrc);
   view.setBigUint64(12, identity.memberId);
   view.setBigUint64(20, identity.clusterId);
   writeCounter(bytes, 28, identity.incarnation);
   writeCounter(bytes, 36, record.generation);
-  writeCounter(bytes, 44, record.released.index);
-  writeCounter(bytes, 52, record.released.term);
+  writeCounter(bytes, 44, record.compacted.index);
+  writeCounter(bytes, 52, record.compacted.term);
   writeCounter(bytes, 60, record.oldest);
   writeCounter(bytes, 68, hardState.term);
   view.setBigUint64(76, hardState.votedFor ?? 0n);
   writeCounter(bytes, 84, hardState.commit);
   // 92 to 99: reserved, zero.
-  let at = HEAD_BYTES;
-  if (cutFrom !== undefined) {
-    writeCounter(bytes, at, cutFrom);
+  let at = HEADER_BYTES;
+  if (truncateFrom !== undefined) {
+    writeCounter(bytes, at, truncateFrom);
     at += 8;
   }
   if (install !== undefined && conf !== undefined) {
@@ -131,10 +131,10 @@ export function encodeRecord(
     bytes.set(conf, at + 20);
     at += 20 + conf.length;
   }
-  if (noted.length > 0) {
-    view.setUint32(at, noted.length);
+  if (seenMembers.length > 0) {
+    view.setUint32(at, seenMembers.length);
     at += 4;
-    for (const id of noted) {
+    for (const id of seenMembers) {
       view.setBigUint64(at, id);
       at += 8;
     }
@@ -151,8 +151,8 @@ export function encodeRecord(
     writeCounter(bytes, at, entry.term);
     bytes[at + 8] = ENTRY_KINDS.indexOf(entry.kind);
     view.setUint32(at + 9, entry.data.length);
-    bytes.set(entry.data, at + ENTRY_HEAD_BYTES);
-    at += ENTRY_HEAD_BYTES + entry.data.length;
+    bytes.set(entry.data, at + ENTRY_HEADER_BYTES);
+    at += ENTRY_HEADER_BYTES + entry.data.length;
   }
   const crc = checksum(bytes.subarray(4), checksum(key, previousCrc));
   view.setUint32(0, crc);
@@ -187,22 +187,22 @@ function readRecord(r: ByteReader): WalRecord {
   r.u32(); // the checksum of the previous record
   const identity = { memberId: r.member(), clusterId: clusterId(r.u64()), incarnation: r.counter() };
   const generation = r.counter();
-  const released = { index: logIndex(r.counter()), term: term(r.counter()) };
+  const compacted = { index: logIndex(r.counter()), term: term(r.counter()) };
   const oldest = r.counter();
   const at = term(r.counter());
   const vote = r.u64();
   const votedFor = (flags & FLAG.vote) === 0 ? undefined : memberId(vote);
   const hardState = { term: at, votedFor, commit: logIndex(r.counter()) };
   r.u64(); // reserved
-  const cutFrom = (flags & FLAG.cut) === 0 ? undefined : logIndex(r.counter());
+  const truncateFrom = (flags & FLAG.truncate) === 0 ? undefined : logIndex(r.counter());
   const install =
     (flags & FLAG.install) === 0
       ? undefined
       : { index: logIndex(r.counter()), term: term(r.counter()), conf: readConf(new ByteReader(r.bytes())) };
-  const noted: MemberId[] = [];
-  if ((flags & FLAG.noted) !== 0) for (let left = r.count(8); left > 0; left--) noted.push(r.member());
+  const seenMembers: MemberId[] = [];
+  if ((flags & FLAG.seenMembers) !== 0) for (let left = r.count(8); left > 0; left--) seenMembers.push(r.member());
   const entries: Entry[] = [];
-  const count = r.count(ENTRY_HEAD_BYTES);
+  const count = r.count(ENTRY_HEADER_BYTES);
   const first = count === 0 ? 0 : r.counter();
   for (let i = 0; i < count; i++) {
     const entryTerm = term(r.counter());
@@ -210,7 +210,7 @@ function readRecord(r: ByteReader): WalRecord {
     entries.push({ index: logIndex(first + i), term: entryTerm, kind, data: r.bytes() });
   }
   r.end();
-  return { identity, generation, released, oldest, hardState, cutFrom, install, noted, entries };
+  return { identity, generation, compacted, oldest, hardState, truncateFrom, install, seenMembers, entries };
 }
 
 /** A configuration as the WAL stores it: one byte for `autoLeave`, then four lists of ids, each after its length. */

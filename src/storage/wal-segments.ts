@@ -17,13 +17,13 @@ const BUFFER_SEGMENTS = 4;
  * When a start opens a segment, LevelDB rewrites its records as tables. So the WAL uses this segment only until it has
  * grown by this fraction of a segment.
  */
-const FOUND_SHARE = 1 / 16;
+const REOPENED_GROWTH_FRACTION = 1 / 16;
 /**
  * The current segment may grow to this multiple of its size while the next one opens. After that, writes wait for the
  * next segment, and fail if it cannot be created. A segment must not outgrow `BUFFER_SEGMENTS`: LevelDB would replace
  * its log file with a table, and the state reads its large values from that file.
  */
-const GROWN_SEGMENTS = 2;
+const OVERSIZE_FACTOR = 2;
 
 const SEGMENT = /^\d+$/;
 /** A segment whose creation or removal was interrupted. */
@@ -41,7 +41,7 @@ interface Segment {
 }
 
 /** A full segment. */
-interface Full {
+interface FullSegment {
   readonly name: number;
   /** The number of its last record. */
   readonly last: number;
@@ -51,19 +51,19 @@ interface Full {
 }
 
 /**
- * Takes over segments that the WAL no longer needs, but whose values are in use. The value log (`Values`) implements
+ * Takes over segments that the WAL no longer needs, but whose values are in use. The value log (`ValueLog`) implements
  * this.
  */
-export interface SegmentKeeper {
+export interface SegmentObserver {
   /** The WAL starts a new segment. */
-  began(name: number, database: Database): void;
+  onCreated(name: number, database: Database): void;
   /** A WAL segment is full. Resolves with true if the WAL may close it. */
-  filled(name: number, bytes: number): Promise<boolean>;
+  onFull(name: number, bytes: number): Promise<boolean>;
   /**
    * The WAL no longer needs this segment. Returns true if no value in it was ever in use. Then the WAL removes the
    * segment. Otherwise the value log removes it later, and also closes `database`, if it is still open.
    */
-  released(name: number, database: Database | undefined): boolean;
+  onReleased(name: number, database: Database | undefined): boolean;
 }
 
 export interface SegmentsOptions {
@@ -73,14 +73,14 @@ export interface SegmentsOptions {
   /** `SEGMENT_BYTES`, except in tests. */
   readonly segmentBytes: number;
   /** Takes over the segments with values in use. Without it, the WAL removes all segments that it no longer needs. */
-  readonly values?: SegmentKeeper | undefined;
+  readonly values?: SegmentObserver | undefined;
   /** Gets a warning when a segment cannot be created or removed. */
   readonly log?: Logger | undefined;
 }
 
 export class Segments {
   readonly #o: SegmentsOptions;
-  readonly #full: Full[] = [];
+  readonly #full: FullSegment[] = [];
   #current: Segment;
   /** When the current segment has this many bytes, the next one is opened. */
   #openAt: number;
@@ -95,8 +95,11 @@ export class Segments {
   constructor(options: SegmentsOptions, found: readonly FoundSegment[]) {
     this.#o = options;
     this.#current = found.at(-1)!;
-    this.#openAt = Math.min(options.segmentBytes, this.#current.bytes + FOUND_SHARE * options.segmentBytes);
-    for (const { name, database, bytes, last } of found.slice(0, -1)) this.#retire({ name, database, bytes }, last);
+    this.#openAt = Math.min(
+      options.segmentBytes,
+      this.#current.bytes + REOPENED_GROWTH_FRACTION * options.segmentBytes,
+    );
+    for (const { name, database, bytes, last } of found.slice(0, -1)) this.#seal({ name, database, bytes }, last);
   }
 
   /**
@@ -104,14 +107,14 @@ export class Segments {
    * records. Rejects with the disk's error if the record needs a new segment that cannot be created.
    */
   async append(number: number, key: Uint8Array, value: Uint8Array): Promise<number> {
-    if (this.#current.bytes >= GROWN_SEGMENTS * this.#o.segmentBytes) {
+    if (this.#current.bytes >= OVERSIZE_FACTOR * this.#o.segmentBytes) {
       await this.#opening;
       if (this.#hasFailed) this.#next ??= await makeSegment(this.#o, this.#current.name + 1);
     }
     if (this.#next !== undefined) {
-      this.#retire(this.#current, number - 1);
+      this.#seal(this.#current, number - 1);
       this.#current = { name: this.#current.name + 1, database: this.#next, bytes: 0 };
-      this.#o.values?.began(this.#current.name, this.#next);
+      this.#o.values?.onCreated(this.#current.name, this.#next);
       this.#next = undefined;
       this.#hasFailed = false;
       this.#openAt = this.#o.segmentBytes;
@@ -138,7 +141,7 @@ export class Segments {
       const { name, closed } = this.#full[0]!;
       const database = await closed;
       try {
-        if (values?.released(name, database) !== false) {
+        if (values?.onReleased(name, database) !== false) {
           await database?.close();
           await removeSegment(disk, `${path}/${name}`);
         }
@@ -164,9 +167,9 @@ export class Segments {
     await this.#current.database.close();
   }
 
-  #retire({ name, database, bytes }: Segment, last: number): void {
+  #seal({ name, database, bytes }: Segment, last: number): void {
     const close = async (): Promise<Database | undefined> => {
-      if ((await this.#o.values?.filled(name, bytes)) === false) return database;
+      if ((await this.#o.values?.onFull(name, bytes)) === false) return database;
       await database.close();
       return undefined;
     };

@@ -7,7 +7,7 @@
 import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Disk, DiskFile } from "../platform/disk.ts";
-import { asDamage, tooNew, walCorrupt } from "./corruption.ts";
+import { asCorruption, tooNew, walCorrupt } from "./corruption.ts";
 
 const PAGE_BYTES = 4096;
 const SLOT_BYTES = 20;
@@ -23,14 +23,14 @@ export class Tail {
   readonly #file: DiskFile;
   readonly #checksum: Checksum;
   /** The slot for the next write. It is never the one last synced. */
-  #open: 0 | 1;
+  #writeSlot: 0 | 1;
   #dirty = false;
   #last: Promise<void> = Promise.resolve();
 
   private constructor(file: DiskFile, checksum: Checksum, open: 0 | 1) {
     this.#file = file;
     this.#checksum = checksum;
-    this.#open = open;
+    this.#writeSlot = open;
   }
 
   /** Creates the file with a durable mark. */
@@ -53,7 +53,7 @@ export class Tail {
     try {
       file = await disk.openFile(path, { create: false });
     } catch (error) {
-      throw asDamage(error, walCorrupt, "the file that names its newest record");
+      throw asCorruption(error, walCorrupt, "the file that names its newest record");
     }
     try {
       const bytes = await file.read();
@@ -77,7 +77,7 @@ export class Tail {
    */
   write(mark: TailMark): Promise<void> {
     return this.#queue(async () => {
-      await this.#file.write(this.#open * PAGE_BYTES, encodeSlot(mark, this.#checksum));
+      await this.#file.write(this.#writeSlot * PAGE_BYTES, encodeSlot(mark, this.#checksum));
       this.#dirty = true;
     });
   }
@@ -87,7 +87,7 @@ export class Tail {
       if (!this.#dirty) return;
       await this.#file.sync();
       this.#dirty = false;
-      this.#open = this.#open === 0 ? 1 : 0;
+      this.#writeSlot = this.#writeSlot === 0 ? 1 : 0;
     });
   }
 

@@ -7,14 +7,14 @@
  * slower. It waits for the number of the previous record. So `tail` is at most one record behind.
  *
  * Every record has the whole hard state. So recovery starts at the record with the first entry that is still in the
- * log, or at the newest record if the log is empty. If a member that was seen with data (`noted`) is listed only in
+ * log, or at the newest record if the log is empty. If a member that was seen with data (`seenMembers`) is listed only in
  * older records, the next record lists it again.
  *
  * No record is ever changed. A segment is removed when a newer record on disk says that recovery does not need it, and
  * the synced `tail` names that record or a later one.
  */
 import { fail } from "../base/assert.ts";
-import { LONG_VALUE } from "../base/bytes.ts";
+import { LARGE_VALUE } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type MemberId, type Term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -22,12 +22,12 @@ import type { Clock } from "../platform/clock.ts";
 import type { Database } from "../platform/disk.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
 import type { HardState, PersistBatch } from "../raft/ready.ts";
-import { asDamage, tooNew, walCorrupt } from "./corruption.ts";
+import { asCorruption, tooNew, walCorrupt } from "./corruption.ts";
 import { firstPair } from "./read-ahead.ts";
-import type { Values } from "./value-log.ts";
+import type { ValueLog } from "./value-log.ts";
 import {
   decodeRecord,
-  ENTRY_HEAD_BYTES,
+  ENTRY_HEADER_BYTES,
   encodeRecord,
   type MemberIdentity,
   RECORD_VERSION,
@@ -39,16 +39,16 @@ import type { Segments } from "./wal-segments.ts";
 import type { Tail, TailMark } from "./wal-tail.ts";
 
 /** The maximum size of the buffer that is reused for the next record. 100 puts of 64 KiB make records of 1 to 3 MiB. */
-const ROOM_BYTES = 4 << 20;
+const BUFFER_BYTES_MAX = 4 << 20;
 
 /** The parts of a `PersistBatch` that go to disk. */
-export type WalBatch = Pick<PersistBatch, "hardState" | "cutFrom" | "entries" | "install">;
+export type WalBatch = Pick<PersistBatch, "hardState" | "truncateFrom" | "entries" | "install">;
 
 export interface AppendOptions {
   /** The generation of the state that is live from this record on. An installed snapshot takes effect this way. */
   readonly generation?: number | undefined;
   /** Members that were seen with data. This record lists them. */
-  readonly noteMembers?: readonly MemberId[];
+  readonly seenMembers?: readonly MemberId[];
 }
 
 /** The log that was found on disk at the start. */
@@ -58,7 +58,7 @@ export interface Recovered {
   readonly base: EntryId;
   /** The entries after `base`, without gaps. */
   readonly entries: readonly Entry[];
-  readonly noted: ReadonlySet<MemberId>;
+  readonly seenMembers: ReadonlySet<MemberId>;
 }
 
 /** Record `number` has the entries from `from` up to the next span. */
@@ -76,7 +76,7 @@ export interface WalState {
   last: EntryId;
   spans: RecordSpan[];
   /** Member -> the newest record that lists it as seen with data. */
-  readonly noted: Map<MemberId, number>;
+  readonly seenMembers: Map<MemberId, number>;
   number: number;
   crc: number;
   oldest: number;
@@ -88,16 +88,16 @@ export class Wal {
 
   readonly #segments: Segments;
   readonly #tail: Tail;
-  readonly #values: Values;
+  readonly #values: ValueLog;
   readonly #checksum: Checksum;
   readonly #clock: Clock | undefined;
   readonly #state: WalState;
   /** The buffer for the next record. Allocating one for each record would cost more than filling it. */
-  #room: Uint8Array = new Uint8Array(0);
-  #release: EntryId | undefined;
+  #buffer: Uint8Array = new Uint8Array(0);
+  #compactTo: EntryId | undefined;
   #writing: Promise<void> | undefined;
   /** Resolves when `tail` names the newest record. */
-  #named: Promise<void> = Promise.resolve();
+  #tailWritten: Promise<void> = Promise.resolve();
   #collecting: Promise<void> | undefined;
   #failure: unknown;
   #closed: Promise<void> | undefined;
@@ -106,7 +106,7 @@ export class Wal {
   constructor(
     segments: Segments,
     tail: Tail,
-    values: Values,
+    values: ValueLog,
     state: WalState,
     checksum: Checksum,
     clock: Clock | undefined,
@@ -140,15 +140,16 @@ export class Wal {
    * Log compaction: discards the entries up to `base` with the next record. The flushed state must include them (thesis
    * 5.1; K1).
    */
-  release(base: { readonly index: LogIndex; readonly term: Term }): void {
-    if (base.index > (this.#release ?? this.#state.base).index) this.#release = { index: base.index, term: base.term };
+  compact(base: { readonly index: LogIndex; readonly term: Term }): void {
+    if (base.index > (this.#compactTo ?? this.#state.base).index)
+      this.#compactTo = { index: base.index, term: base.term };
   }
 
   /** Whether the next record would free a segment. If the log is idle, the caller must write a record for that. */
   get wantsRecord(): boolean {
-    if (this.#release === undefined) return false;
+    if (this.#compactTo === undefined) return false;
     const { spans, number } = this.#state;
-    return this.#segments.mayRelease(spans[this.#spansBelow(this.#release)]?.number ?? number + 1);
+    return this.#segments.mayRelease(spans[this.#spansBelow(this.#compactTo)]?.number ?? number + 1);
   }
 
   /**
@@ -176,7 +177,7 @@ export class Wal {
   async begin(incarnation: number): Promise<void> {
     this.#state.identity = { ...this.#state.identity, incarnation };
     const { hardState } = this.#state;
-    await this.append({ hardState, cutFrom: undefined, entries: [], install: undefined });
+    await this.append({ hardState, truncateFrom: undefined, entries: [], install: undefined });
   }
 
   close(): Promise<void> {
@@ -196,7 +197,7 @@ export class Wal {
   #next(batch: WalBatch, options: AppendOptions): WalRecord {
     const state = this.#state;
     const number = state.number + 1;
-    const { hardState, install, cutFrom, entries } = batch;
+    const { hardState, install, truncateFrom, entries } = batch;
     if (hardState.term < state.hardState.term) {
       fail("V1", `term ${hardState.term} follows term ${state.hardState.term}`);
     }
@@ -207,12 +208,12 @@ export class Wal {
       state.base = { index: install.index, term: install.term };
       state.last = state.base;
       state.spans = [];
-      if (this.#release !== undefined && this.#release.index <= install.index) this.#release = undefined;
+      if (this.#compactTo !== undefined && this.#compactTo.index <= install.index) this.#compactTo = undefined;
     }
     if (options.generation !== undefined) state.generation = options.generation;
     const first = entries[0]?.index;
-    const cut = Math.min(cutFrom ?? Infinity, first ?? Infinity);
-    if (cut <= state.last.index) this.#cut(cut);
+    const truncateAt = Math.min(truncateFrom ?? Infinity, first ?? Infinity);
+    if (truncateAt <= state.last.index) this.#truncateFrom(truncateAt);
     if (first !== undefined) {
       if (first !== state.last.index + 1) fail("W3", `entry ${first} follows entry ${state.last.index}`);
       let previous: EntryId = state.last;
@@ -226,31 +227,31 @@ export class Wal {
       state.last = { index: previous.index, term: previous.term };
       state.spans.push({ from: first, number });
     }
-    if (this.#release !== undefined) {
-      if (this.#release.index > state.last.index) fail("K1", `release past the log's end ${state.last.index}`);
-      state.base = this.#release;
-      this.#release = undefined;
+    if (this.#compactTo !== undefined) {
+      if (this.#compactTo.index > state.last.index) fail("K1", `release past the log's end ${state.last.index}`);
+      state.base = this.#compactTo;
+      this.#compactTo = undefined;
       const gone = this.#spansBelow(state.base);
       if (gone > 0) state.spans = state.spans.slice(gone);
     }
     state.oldest = state.spans[0]?.number ?? number;
     state.number = number;
-    const noted: MemberId[] = [];
-    for (const id of options.noteMembers ?? []) if (!state.noted.has(id)) state.noted.set(id, 0);
-    for (const [id, at] of state.noted) {
+    const seenMembers: MemberId[] = [];
+    for (const id of options.seenMembers ?? []) if (!state.seenMembers.has(id)) state.seenMembers.set(id, 0);
+    for (const [id, at] of state.seenMembers) {
       if (at >= state.oldest) continue;
-      noted.push(id);
-      state.noted.set(id, number);
+      seenMembers.push(id);
+      state.seenMembers.set(id, number);
     }
     return {
       identity: state.identity,
       generation: state.generation,
-      released: state.base,
+      compacted: state.base,
       oldest: state.oldest,
       hardState,
-      cutFrom,
+      truncateFrom,
       install,
-      noted,
+      seenMembers,
       entries,
     };
   }
@@ -263,7 +264,7 @@ export class Wal {
     return gone;
   }
 
-  #cut(from: number): void {
+  #truncateFrom(from: number): void {
     const { state, base } = { state: this.#state, base: this.#state.base };
     if (from <= base.index) fail("V3", `a cut at ${from} is not above the base ${base.index}`);
     while (state.spans.length > 0 && state.spans.at(-1)!.from >= from) state.spans.pop();
@@ -276,18 +277,18 @@ export class Wal {
       const record = this.#next(batch, options);
       const state = this.#state;
       const key = recordKey(state.number);
-      const { bytes, crc, entriesAt } = encodeRecord(key, record, state.crc, this.#checksum, this.#room);
-      if (bytes.length > this.#room.length && bytes.length <= ROOM_BYTES) this.#room = bytes;
+      const { bytes, crc, entriesAt } = encodeRecord(key, record, state.crc, this.#checksum, this.#buffer);
+      if (bytes.length > this.#buffer.length && bytes.length <= BUFFER_BYTES_MAX) this.#buffer = bytes;
       state.crc = crc;
       const startedAt = this.#clock?.now() ?? 0;
       const segment = await this.#segments.append(state.number, key, bytes);
       if (this.#clock !== undefined) this.onFsync?.((this.#clock.now() - startedAt) / 1000);
-      await this.#named;
-      this.#named = this.#tail.write({ number: state.number, crc });
+      await this.#tailWritten;
+      this.#tailWritten = this.#tail.write({ number: state.number, crc });
       let at = entriesAt;
       for (const { data } of batch.entries) {
-        at += ENTRY_HEAD_BYTES;
-        if (data.length >= LONG_VALUE) this.#values.logged(data, segment, state.number, at);
+        at += ENTRY_HEADER_BYTES;
+        if (data.length >= LARGE_VALUE) this.#values.onEntryWritten(data, segment, state.number, at);
         at += data.length;
       }
       // The next `append` may follow at once, so clear this first.
@@ -334,7 +335,7 @@ export async function recoverWal(
   try {
     return await recover(databases, mark, checksum);
   } catch (error) {
-    throw asDamage(error, walCorrupt, "wal");
+    throw asCorruption(error, walCorrupt, "wal");
   }
 }
 
@@ -356,7 +357,7 @@ async function recover(databases: readonly Database[], mark: TailMark, checksum:
     }
   }
 
-  const { oldest, released: base } = newest.record;
+  const { oldest, compacted: base } = newest.record;
   const records = new Map<number, Uint8Array>();
   const replay = new Replay(oldest, base);
   for (const database of databases) {
@@ -365,7 +366,7 @@ async function recover(databases: readonly Database[], mark: TailMark, checksum:
       // Read only a few at a time: a record may have megabytes.
       for (let pairs = await iterator.next(64); pairs.length > 0; pairs = await iterator.next(64)) {
         for (const [key, value] of pairs) {
-          const { number, record, crc, previousCrc } = decoded(key, value, checksum);
+          const { number, record, crc, previousCrc } = decodeOrThrow(key, value, checksum);
           if (number === mark.number && crc !== mark.crc) {
             throw walCorrupt(`record ${number} is not the one that tail names`, { record: number });
           }
@@ -387,7 +388,7 @@ interface ScannedRecord {
   readonly previousCrc: number;
 }
 
-function decoded(key: Uint8Array, value: Uint8Array, checksum: Checksum): ScannedRecord {
+function decodeOrThrow(key: Uint8Array, value: Uint8Array, checksum: Checksum): ScannedRecord {
   const number = readRecordKey(key);
   if (number === undefined) throw walCorrupt("wal has a key that is not the number of a record");
   const found = decodeRecord(key, value, checksum);
@@ -405,7 +406,7 @@ async function newestRecord(databases: readonly Database[], checksum: Checksum):
   // The last segment may still be empty.
   for (const database of [...databases].reverse()) {
     const pair = await firstPair(database.iterate({ reverse: true }));
-    if (pair !== undefined) return decoded(...pair, checksum);
+    if (pair !== undefined) return decodeOrThrow(...pair, checksum);
   }
   throw walCorrupt("wal holds no record");
 }
@@ -419,7 +420,7 @@ class Replay {
   #newest: WalRecord | undefined;
   #entries: Entry[] = [];
   #spans: RecordSpan[] = [];
-  readonly #noted = new Map<MemberId, number>();
+  readonly #seenMembers = new Map<MemberId, number>();
 
   constructor(oldest: number, base: EntryId) {
     this.#oldest = oldest;
@@ -438,23 +439,23 @@ class Replay {
     }
     const before = this.#newest;
     if (before !== undefined) {
-      this.#never(number, record.hardState.term < before.hardState.term, "its term falls");
-      this.#never(number, record.identity.incarnation < before.identity.incarnation, "its incarnation falls");
-      this.#never(number, record.released.index < before.released.index, "its release point falls");
-      this.#never(number, record.oldest < before.oldest, "it needs an older record than the previous record did");
+      this.#failIf(number, record.hardState.term < before.hardState.term, "its term falls");
+      this.#failIf(number, record.identity.incarnation < before.identity.incarnation, "its incarnation falls");
+      this.#failIf(number, record.compacted.index < before.compacted.index, "its release point falls");
+      this.#failIf(number, record.oldest < before.oldest, "it needs an older record than the previous record did");
       const same =
         record.identity.memberId === before.identity.memberId &&
         record.identity.clusterId === before.identity.clusterId;
-      this.#never(number, !same, "it was written by another member");
+      this.#failIf(number, !same, "it was written by another member");
     }
-    this.#never(number, record.oldest > number, "it needs a record that comes later");
+    this.#failIf(number, record.oldest > number, "it needs a record that comes later");
     if (record.install !== undefined) {
       this.#entries = [];
       this.#spans = [];
     }
-    if (record.cutFrom !== undefined) this.#cut(record.cutFrom);
+    if (record.truncateFrom !== undefined) this.#truncateFrom(record.truncateFrom);
     this.#append(number, record.entries);
-    for (const id of record.noted) this.#noted.set(id, number);
+    for (const id of record.seenMembers) this.#seenMembers.set(id, number);
     this.#newest = record;
     this.#number = number;
     this.#crc = crc;
@@ -479,7 +480,7 @@ class Replay {
         base: this.#base,
         last: { index: last.index, term: last.term },
         spans: this.#spans,
-        noted: this.#noted,
+        seenMembers: this.#seenMembers,
         number: this.#number,
         crc: this.#crc,
         oldest: this.#oldest,
@@ -488,16 +489,16 @@ class Replay {
         hardState: record.hardState,
         base: this.#base,
         entries: this.#entries,
-        noted: new Set(this.#noted.keys()),
+        seenMembers: new Set(this.#seenMembers.keys()),
       },
     };
   }
 
-  #never(number: number, broken: boolean, what: string): void {
+  #failIf(number: number, broken: boolean, what: string): void {
     if (broken) throw walCorrupt(`record ${number}: ${what}`, { record: number });
   }
 
-  #cut(from: number): void {
+  #truncateFrom(from: number): void {
     const keep = Math.max(0, from - this.#base.index - 1);
     if (keep < this.#entries.length) this.#entries.length = keep;
     while (this.#spans.length > 0 && this.#spans.at(-1)!.from >= from) this.#spans.pop();
@@ -506,13 +507,13 @@ class Replay {
   #append(number: number, entries: readonly Entry[]): void {
     const first = entries[0]?.index;
     if (first === undefined) return;
-    this.#cut(first);
+    this.#truncateFrom(first);
     const above = entries.filter(({ index }) => index > this.#base.index);
     if (above.length === 0) return;
     let previous: EntryId = this.#entries.at(-1) ?? this.#base;
     for (const entry of above) {
-      this.#never(number, entry.index !== previous.index + 1, `entry ${entry.index} follows entry ${previous.index}`);
-      this.#never(number, entry.term < previous.term, `the term of entry ${entry.index} falls`);
+      this.#failIf(number, entry.index !== previous.index + 1, `entry ${entry.index} follows entry ${previous.index}`);
+      this.#failIf(number, entry.term < previous.term, `the term of entry ${entry.index} falls`);
       this.#entries.push(entry);
       previous = entry;
     }

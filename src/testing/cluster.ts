@@ -1,11 +1,11 @@
 import { type ErrorCode, isError, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId, revision as toRevision } from "../base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../base/prng.ts";
-import { check, func, having, isObject, object, positive, type Shape, shape } from "../base/validate.ts";
+import { check, func, isObject, object, positive, type Schema, schema, withMethods } from "../base/validate.ts";
 import { Client, type ClientOptions } from "../client/client.ts";
 import { sleep } from "../platform/clock.ts";
 import { type Logger, silent } from "../platform/log.ts";
-import { THE_MEMBER } from "../protocol/identity.ts";
+import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Bootstrap } from "../replica/options.ts";
 import type { ServerOptions } from "../server/options.ts";
@@ -35,12 +35,12 @@ export interface ClusterOptions {
   readonly random?: RandomSource;
 }
 
-const OPTIONS: Shape<ClusterOptions> = object(
+const OPTIONS: Schema<ClusterOptions> = object(
   {
     nodes: positive,
-    server: shape("an object", isObject),
+    server: schema("an object", isObject),
     note: func(),
-    log: having<Logger>("a logger", "debug", "info", "warn", "error"),
+    log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
     applyMs: func(),
     random: func(),
   },
@@ -48,7 +48,7 @@ const OPTIONS: Shape<ClusterOptions> = object(
 );
 
 /** The backoff between two attempts of a membership change. */
-const ADMIN_PAUSE_MS = 300;
+const ADMIN_BACKOFF_MS = 300;
 const ADMIN_CALL_MS = 3_000;
 const CANDIDATE_WAIT_MS = 3_000;
 /** The WAL segments are small, so that even a short run fills and removes many of them. */
@@ -56,7 +56,7 @@ const SEGMENT_BYTES = 4_000;
 /** With `applyMs`, a member pauses after this many steps. */
 const APPLY_STEPS = 16;
 /** A member with a corrupt disk may stop with these errors. */
-const DAMAGE: readonly ErrorCode[] = ["WAL_CORRUPT", "STATE_CORRUPT", "DISK_FAILED"];
+const CORRUPTION_ERRORS: readonly ErrorCode[] = ["WAL_CORRUPT", "STATE_CORRUPT", "DISK_FAILED"];
 
 /**
  * A whole cluster in a `SimulatedWorld`, with fault injection. Its methods start, kill, pause and partition members by
@@ -72,7 +72,7 @@ export class SimulatedCluster implements FaultControls {
   compactLimit: () => number = () => Infinity;
   readonly #options: ClusterOptions;
   readonly #random: RandomSource;
-  readonly #founders: readonly string[];
+  readonly #initialMembers: readonly string[];
   #names: readonly string[];
   /** For each member that was added later, by name: how it joins the cluster. */
   readonly #joins = new Map<string, Bootstrap>();
@@ -80,7 +80,7 @@ export class SimulatedCluster implements FaultControls {
   readonly #tolerated = new Map<string, Set<ErrorCode>>();
   /** The last membership change. The next change waits for it. */
   #changes: Promise<void> = Promise.resolve();
-  #changesUnderWay = 0;
+  #pendingChanges = 0;
   #generations = 1;
   readonly #servers = new Map<string, Server>();
   readonly #ids = new Map<string, string>();
@@ -92,8 +92,8 @@ export class SimulatedCluster implements FaultControls {
     this.world = world;
     this.#options = options;
     this.#random = options.random ?? prng(world.seed);
-    this.#founders = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
-    this.#names = this.#founders;
+    this.#initialMembers = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
+    this.#names = this.#initialMembers;
   }
 
   /** Creates a world from the seed, and starts a cluster in it. Default: three members. */
@@ -139,7 +139,7 @@ export class SimulatedCluster implements FaultControls {
     const world = { ...booted, segmentBytes: SEGMENT_BYTES, turns };
     const mine = (): boolean => host.up && host.boots === boot;
     this.#note("boot", name, `${boot}`);
-    const members = this.#founders.map((each) => ({
+    const members = this.#initialMembers.map((each) => ({
       name: each,
       peerUrl: `ws://${each}:7401`,
       clientUrl: SimulatedCluster.clientUrl(each),
@@ -158,26 +158,26 @@ export class SimulatedCluster implements FaultControls {
         this.#memberIds.set(name, server.id);
         this.#note("start", formatId(server.id), name);
         void server.stopped.then((error) => {
-          if (mine() && error !== undefined) this.#ended(name, error, "stopped");
+          if (mine() && error !== undefined) this.#onStopped(name, error, "stopped");
         });
       },
       (error) => {
-        if (mine()) this.#ended(name, error, "did not open");
+        if (mine()) this.#onStopped(name, error, "did not open");
       },
     );
   }
 
   /** Called when a member has stopped by itself. That fails the run, unless an injected fault explains the error. */
-  #ended(name: string, error: unknown, how: "stopped" | "did not open"): void {
+  #onStopped(name: string, error: unknown, how: "stopped" | "did not open"): void {
     const code = StoreError.is(error) ? error.code : undefined;
-    const damaged = this.#tolerated.get(name)?.has("WAL_CORRUPT") === true;
+    const isCorrupt = this.#tolerated.get(name)?.has("WAL_CORRUPT") === true;
     if (code === undefined || this.#tolerated.get(name)?.has(code) !== true) {
       this.failures.push(`${name} ${how}: ${code ?? ""} ${String(error)} ${describeCause(error)}`);
       return;
     }
     this.#note("ended by a fault", name, `${how}: ${code}`);
     this.kill(name, "process");
-    if (damaged && DAMAGE.includes(code)) void this.replace(name);
+    if (isCorrupt && CORRUPTION_ERRORS.includes(code)) void this.replace(name);
   }
 
   /** Kills a member. Its disk keeps all ("process"), none ("power loss") or a part ("torn write") of the unsynced data. */
@@ -246,7 +246,7 @@ export class SimulatedCluster implements FaultControls {
    * virtual time.
    */
   async ready(limitMs: number = 30_000): Promise<boolean> {
-    const serves = (server: Server | undefined): boolean => server !== undefined && server.begun === undefined;
+    const serves = (server: Server | undefined): boolean => server !== undefined && server.bootstrapped === undefined;
     return this.world.until(
       () => this.names.every((name) => serves(this.#servers.get(name))) && this.leader !== undefined,
       limitMs,
@@ -292,7 +292,7 @@ export class SimulatedCluster implements FaultControls {
     if (leader === undefined || target === undefined) return;
     this.#servers
       .get(leader)!
-      .handle({ kind: "moveLeader", target: this.#servers.get(target)!.id }, { timeoutMs: 5_000 }, THE_MEMBER)
+      .handle({ kind: "moveLeader", target: this.#servers.get(target)!.id }, { timeoutMs: 5_000 }, SYSTEM_USER)
       .catch(() => {}); // A transfer may fail under faults.
   }
 
@@ -315,12 +315,12 @@ export class SimulatedCluster implements FaultControls {
   compact(): void {
     const server = this.#anyServer();
     if (server === undefined) return;
-    const { revision, compactRevision } = server.measured().replica.machine;
+    const { revision, compactRevision } = server.metricSources().replica.machine;
     const most = Math.min(revision, this.compactLimit());
     if (most <= compactRevision) return;
     const at = randomInt(this.#random, compactRevision + 1, most);
     server
-      .handle({ kind: "compact", revision: toRevision(at) }, { timeoutMs: ADMIN_CALL_MS }, THE_MEMBER)
+      .handle({ kind: "compact", revision: toRevision(at) }, { timeoutMs: ADMIN_CALL_MS }, SYSTEM_USER)
       .catch(() => {});
   }
 
@@ -328,12 +328,12 @@ export class SimulatedCluster implements FaultControls {
   corruptDisk(name: string): string {
     if (!this.#names.includes(name)) return "gone";
     // If two disks were corrupt, or one while a new voter has not started yet, the quorum could be lost permanently.
-    if (this.#damaged !== undefined || this.#changesUnderWay > 0) return "not while another is replaced";
-    this.#tolerate(name, DAMAGE);
+    if (this.#corruptMember !== undefined || this.#pendingChanges > 0) return "not while another is replaced";
+    this.#tolerate(name, CORRUPTION_ERRORS);
     this.kill(name, "process");
     // Flip several bits, because a single flip often hits data that is never read again.
     const { disk } = this.world.host(name);
-    const flips = Array.from({ length: randomInt(this.#random, 1, 16) }, () => disk.flip());
+    const flips = Array.from({ length: randomInt(this.#random, 1, 16) }, () => disk.flipBit());
     const what = flips.find((flip) => flip !== undefined) ?? "nothing there";
     this.start(name);
     return what;
@@ -344,7 +344,7 @@ export class SimulatedCluster implements FaultControls {
    * replaces that member instead. Resolves when the new member is running and is a voter.
    */
   replace(name: string): Promise<void> {
-    return this.#change(this.#damaged ?? name, async (name) => {
+    return this.#change(this.#corruptMember ?? name, async (name) => {
       this.#tolerate(name, ["MEMBER_REMOVED"]);
       this.kill(name, "power loss");
       await this.#remove(name);
@@ -355,7 +355,7 @@ export class SimulatedCluster implements FaultControls {
 
   /** Adds a learner, promotes it, and removes it after `durationMs`. Does nothing while a member has a corrupt disk. */
   async addTemporaryMember(durationMs: number): Promise<void> {
-    if (this.#damaged !== undefined) return;
+    if (this.#corruptMember !== undefined) return;
     await this.#change(undefined, async () => {
       this.#generations += 1;
       const name = `guest-${this.#generations}`;
@@ -397,18 +397,18 @@ export class SimulatedCluster implements FaultControls {
 
   /** Serializes membership changes. Skips a change if its member was removed while the change was queued. */
   #change(of: string | undefined, work: (name: string) => Promise<void>): Promise<void> {
-    this.#changesUnderWay += 1;
+    this.#pendingChanges += 1;
     const done = this.#changes
       .then(() => (of === undefined || this.#names.includes(of) ? work(of ?? "") : undefined))
       .finally(() => {
-        this.#changesUnderWay -= 1;
+        this.#pendingChanges -= 1;
       });
     this.#changes = done;
     return done;
   }
 
   /** The member with a corrupt disk. It may detect the corruption at any time. */
-  get #damaged(): string | undefined {
+  get #corruptMember(): string | undefined {
     return this.#names.find((name) => this.#tolerated.get(name)?.has("WAL_CORRUPT") === true);
   }
 
@@ -438,7 +438,7 @@ export class SimulatedCluster implements FaultControls {
     if (!asLearner) {
       // Wait until the new voter is running. Otherwise the next change might find no quorum.
       while (this.#names.includes(name) && this.#servers.get(name) === undefined)
-        await sleep(this.world.clock, ADMIN_PAUSE_MS);
+        await sleep(this.world.clock, ADMIN_BACKOFF_MS);
       return;
     }
     await this.#admin(
@@ -454,23 +454,23 @@ export class SimulatedCluster implements FaultControls {
       if (server !== undefined) {
         // After a linearizable read, `done` sees all committed changes.
         const read = { kind: "range", key: Uint8Array.of(0), limit: 1, keysOnly: true } as const;
-        const current = await this.#answers(server, read);
+        const current = await this.#succeeds(server, read);
         if (current && done(server)) return server;
-        if (current) await this.#answers(server, request());
+        if (current) await this.#succeeds(server, request());
       }
-      await sleep(this.world.clock, ADMIN_PAUSE_MS);
+      await sleep(this.world.clock, ADMIN_BACKOFF_MS);
     }
   }
 
   /**
    * Whether the member executed the request. If the member is killed in the meantime, its own promise never settles.
    */
-  async #answers(server: Server, request: Request): Promise<boolean> {
-    const answer = server.handle(request, { timeoutMs: ADMIN_CALL_MS }, THE_MEMBER).then(
+  async #succeeds(server: Server, request: Request): Promise<boolean> {
+    const succeeded = server.handle(request, { timeoutMs: ADMIN_CALL_MS }, SYSTEM_USER).then(
       () => true,
       () => false,
     );
-    return Promise.race([answer, sleep(this.world.clock, 2 * ADMIN_CALL_MS).then(() => false)]);
+    return Promise.race([succeeded, sleep(this.world.clock, 2 * ADMIN_CALL_MS).then(() => false)]);
   }
 
   #anyServer(): Server | undefined {

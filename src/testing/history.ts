@@ -181,18 +181,18 @@ export function operationsOf(records: readonly { readonly type: string }[]): Ope
   for (const record of records.filter(isOfOperation)) {
     if (record.type === "invoke") {
       const { op, process, request, time: invoked } = record;
-      const unanswered = { returned: Infinity, outcome: "unknown", result: undefined, error: undefined } as const;
-      open.set(op, { op, process, request, invoked, ...unanswered });
+      const pending = { returned: Infinity, outcome: "unknown", result: undefined, error: undefined } as const;
+      open.set(op, { op, process, request, invoked, ...pending });
       continue;
     }
-    const begun = open.get(record.op);
-    if (begun === undefined) throw new RangeError(`history: operation ${record.op} ends without having begun`);
+    const invocation = open.get(record.op);
+    if (invocation === undefined) throw new RangeError(`history: operation ${record.op} ends without having begun`);
     if (record.type === "ok") {
-      open.set(record.op, { ...begun, returned: record.time, outcome: "ok", result: record.result });
+      open.set(record.op, { ...invocation, returned: record.time, outcome: "ok", result: record.result });
     } else if (record.type === "fail") {
-      open.set(record.op, { ...begun, returned: record.time, outcome: "fail", error: record.error });
+      open.set(record.op, { ...invocation, returned: record.time, outcome: "fail", error: record.error });
     } else {
-      open.set(record.op, { ...begun, error: record.error });
+      open.set(record.op, { ...invocation, error: record.error });
     }
   }
   return [...open.values()];
@@ -200,6 +200,6 @@ export function operationsOf(records: readonly { readonly type: string }[]): Ope
 
 export function describeOperation(operation: Operation): string {
   const end = operation.returned === Infinity ? "?" : operation.returned.toFixed(1);
-  const answer = operation.result === undefined ? (operation.error ?? "no answer") : JSON.stringify(operation.result);
-  return `#${operation.op} client ${operation.process} [${operation.invoked.toFixed(1)}, ${end}] ${JSON.stringify(operation.request)} -> ${answer}`;
+  const response = operation.result === undefined ? (operation.error ?? "no answer") : JSON.stringify(operation.result);
+  return `#${operation.op} client ${operation.process} [${operation.invoked.toFixed(1)}, ${end}] ${JSON.stringify(operation.request)} -> ${response}`;
 }

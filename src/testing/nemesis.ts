@@ -8,14 +8,14 @@ import {
   aboveZero,
   check,
   func,
-  having,
   isObject,
   listOf,
   object,
   recordOf,
-  type Shape,
-  shape,
+  type Schema,
+  schema,
   text,
+  withMethods,
 } from "../base/validate.ts";
 import { type Clock, sleep } from "../platform/clock.ts";
 import type { FaultEvent } from "./history.ts";
@@ -99,7 +99,7 @@ export interface FaultControls {
 }
 
 /** The maximum time that a leader stays paused while the others elect a new one. */
-const SUCCESSION_MS = 8_000;
+const REELECTION_WAIT_MS = 8_000;
 
 /** The maximum rate of a member's clock. 1 is true time. If the leader's clock is fast, leases expire early. */
 export const FASTEST_CLOCK = 1.3;
@@ -119,11 +119,11 @@ export interface NemesisOptions {
   readonly meanPauseMs?: number;
 }
 
-const OPTIONS: Shape<NemesisOptions> = object(
+const OPTIONS: Schema<NemesisOptions> = object(
   {
-    clock: having("a clock", "now", "after"),
+    clock: withMethods("a clock", "now", "after"),
     random: func(),
-    controls: shape("an object", isObject),
+    controls: schema("an object", isObject),
     onFault: func(),
     kinds: listOf(text),
     custom: recordOf<CustomFault>(func()),
@@ -205,13 +205,13 @@ export class Nemesis {
     const id = ++this.#faults;
     const pick = (): string => controls.names[randomInt(random, 0, controls.names.length - 1)]!;
     // Short faults race with elections, long ones outlast them.
-    const lasting = random() < 0.5 ? 100 + random() * 900 : 1_000 + random() * 5_000;
+    const durationMs = random() < 0.5 ? 100 + random() * 900 : 1_000 + random() * 5_000;
     const name = pick();
     const begin = (detail: string): void => onFault({ fault: drawn, id, phase: "begin", detail });
     const end = (detail: string): void => onFault({ fault: drawn, id, phase: "end", detail });
     const custom = this.#options.custom?.[drawn];
     if (custom !== undefined) {
-      await custom({ random, durationMs: lasting, begin, end, wait: (ms) => this.#wait(ms) });
+      await custom({ random, durationMs: durationMs, begin, end, wait: (ms) => this.#wait(ms) });
       return;
     }
     const kind = drawn as FaultKind;
@@ -219,7 +219,7 @@ export class Nemesis {
       detail: string,
       hit: () => void,
       heal: () => void,
-      { ended = detail, ms = lasting } = {},
+      { ended = detail, ms = durationMs } = {},
     ): Promise<void> => {
       begin(detail);
       hit();
@@ -228,7 +228,7 @@ export class Nemesis {
       end(ended);
     };
     /** Switches a fault on for one member, and off again after a while. */
-    const turn = (set: (isOn: boolean) => void): Promise<void> =>
+    const turn = (set: (isEnabled: boolean) => void): Promise<void> =>
       strike(
         name,
         () => set(true),
@@ -241,7 +241,7 @@ export class Nemesis {
       end(detail);
     };
     const others = (of: string): readonly string[] => controls.names.filter((each) => each !== of);
-    const part = (some: Iterable<string>, rest: readonly string[], bothWays = true): void => {
+    const partitionBetween = (some: Iterable<string>, rest: readonly string[], bothWays = true): void => {
       for (const from of some) {
         for (const to of rest) {
           if (from !== to) controls.partition(from, to);
@@ -257,31 +257,33 @@ export class Nemesis {
         if (side.size === 0) side.add(name);
         else if (side.size === controls.names.length) side.delete(name);
         const rest = controls.names.filter((each) => !side.has(each));
-        return strike([...side].join(" "), () => part(side, rest, kind === "partition"), heal, { ended: "" });
+        return strike([...side].join(" "), () => partitionBetween(side, rest, kind === "partition"), heal, {
+          ended: "",
+        });
       }
       case "partial partition": {
         const other = pick();
-        return strike(`${name} ${other}`, () => part([name], [other]), heal, { ended: "" });
+        return strike(`${name} ${other}`, () => partitionBetween([name], [other]), heal, { ended: "" });
       }
       case "loss":
       case "duplication":
       case "reordering":
       case "slow links": {
-        const much = random();
+        const intensity = random();
         const trouble = {
-          loss: { loss: much * 0.3 },
-          duplication: { duplicate: much * 0.3 },
-          reordering: { reorder: much * 0.5 },
-          "slow links": { delayMs: much * 800 },
+          loss: { loss: intensity * 0.3 },
+          duplication: { duplicate: intensity * 0.3 },
+          reordering: { reorder: intensity * 0.5 },
+          "slow links": { delayMs: intensity * 800 },
         }[kind];
         const heal = (): void => controls.setLinkFaults(undefined);
-        return strike(much.toFixed(3), () => controls.setLinkFaults(trouble), heal, { ended: "" });
+        return strike(intensity.toFixed(3), () => controls.setLinkFaults(trouble), heal, { ended: "" });
       }
       case "kill":
       case "power cut":
       case "torn batch": {
         const mode = ({ kill: "process", "power cut": "power loss", "torn batch": "torn write" } as const)[kind];
-        const ms = kind === "torn batch" ? lasting / 4 : lasting;
+        const ms = kind === "torn batch" ? durationMs / 4 : durationMs;
         return strike(
           name,
           () => controls.kill(name, mode),
@@ -300,25 +302,26 @@ export class Nemesis {
         return;
       }
       case "disk stall":
-        return turn((isOn) => controls.stallDisk(name, isOn));
+        return turn((isEnabled) => controls.stallDisk(name, isEnabled));
       case "pause":
-        return turn((isOn) => controls.pause(name, isOn));
+        return turn((isEnabled) => controls.pause(name, isEnabled));
       case "leadership transfer":
         return once("", () => controls.transferLeadership());
       case "leader isolation": {
         // For a while, clients still write to the isolated leader. When it rejoins, it must truncate these entries from
         // its log.
         const leader = controls.leader ?? name;
-        return strike(leader, () => part([leader], others(leader)), heal, { ms: 1_500 + lasting / 2 });
+        return strike(leader, () => partitionBetween([leader], others(leader)), heal, { ms: 1_500 + durationMs / 2 });
       }
       case "sleeping leader": {
         // The leader is paused while the others replace it. It resumes while still partitioned, and believes that it is
         // the leader. It must not serve the reads that it received before, because they would be stale.
         const leader = controls.leader ?? name;
         begin(leader);
-        part([leader], others(leader));
+        partitionBetween([leader], others(leader));
         controls.pause(leader, true);
-        for (let waited = 0; waited < SUCCESSION_MS && controls.leader === leader; waited += 100) await this.#wait(100);
+        for (let waited = 0; waited < REELECTION_WAIT_MS && controls.leader === leader; waited += 100)
+          await this.#wait(100);
         await this.#wait(random() * 1_500);
         controls.pause(leader, false);
         await this.#wait(200 + random() * 800);
@@ -330,13 +333,13 @@ export class Nemesis {
         // The other members form two halves that cannot reach each other. `name` reaches both (B32).
         const left = others(name).filter((_, i) => i % 2 === 0);
         const right = others(name).filter((_, i) => i % 2 === 1);
-        return strike(name, () => part(left, right), heal);
+        return strike(name, () => partitionBetween(left, right), heal);
       }
       case "flapping links": {
         begin(name);
-        for (let left = lasting; left > 0 && !this.#stopping; ) {
+        for (let left = durationMs; left > 0 && !this.#stopping; ) {
           const away = 20 + random() * 300;
-          part([name], others(name));
+          partitionBetween([name], others(name));
           await this.#wait(away);
           controls.heal();
           const well = 20 + random() * 300;
@@ -350,7 +353,7 @@ export class Nemesis {
         const victims = controls.names.filter(() => random() < 0.6);
         begin(victims.join(" "));
         for (const victim of victims) controls.kill(victim, random() < 0.5 ? "process" : "power loss");
-        await this.#wait(lasting / 2);
+        await this.#wait(durationMs / 2);
         for (const victim of victims) {
           controls.start(victim);
           await this.#wait(random() * 300);
@@ -387,7 +390,7 @@ export class Nemesis {
       case "member replacement":
         return once(name, () => controls.replace(name));
       case "membership change":
-        return once("", () => controls.addTemporaryMember(lasting));
+        return once("", () => controls.addTemporaryMember(durationMs));
       case "compaction":
         return once("", () => controls.compact());
       case "candidate crash":

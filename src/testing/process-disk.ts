@@ -36,7 +36,7 @@ export function guardDisk(disk: Disk, clock: HostClock, life: Gate): Disk {
     return {
       put: (key, value) => inner.put(key, value),
       del: (key) => inner.del(key),
-      turn: () => run(() => inner.turn()),
+      yieldToEventLoop: () => run(() => inner.yieldToEventLoop()),
       write: (options) => run(() => inner.write(options)),
       abandon: () => run(() => inner.abandon()),
     };

@@ -1,5 +1,5 @@
 /** Virtual time: a queue of events, sorted by time and then by the order in which they were scheduled. */
-import { type Clock, steady, type Timer } from "../platform/clock.ts";
+import { type Clock, fixedRateTimer, type Timer } from "../platform/clock.ts";
 
 interface Event {
   readonly time: number;
@@ -46,7 +46,7 @@ export class VirtualClock implements Clock {
   }
 
   every(ms: number, callback: () => void): Timer {
-    return steady(this, Math.max(ms, 0.001), callback);
+    return fixedRateTimer(this, Math.max(ms, 0.001), callback);
   }
 
   defer(callback: () => void): void {
@@ -229,7 +229,7 @@ export class HostClock implements Clock {
   }
 
   every(ms: number, callback: () => void): Timer {
-    return steady(this, Math.max(ms, 0.001), callback);
+    return fixedRateTimer(this, Math.max(ms, 0.001), callback);
   }
 
   defer(callback: () => void): void {

@@ -7,14 +7,14 @@ import { encodeUtf8, toHex } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
 import { prng, type RandomSource } from "../base/prng.ts";
-import { check, flag, integer, object, type Shape, shape } from "../base/validate.ts";
+import { check, flag, integer, object, type Schema, schema } from "../base/validate.ts";
 import { sleep } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { silent } from "../platform/log.ts";
 import { MemoryDisk } from "../platform/memory-disk.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
-import { PASSWORDS_WAITING_MAX, type Passwords } from "../platform/passwords.ts";
+import { MAX_PENDING_HASHES, type Passwords } from "../platform/passwords.ts";
 import type { Random } from "../platform/random.ts";
 import type { HttpExchange } from "../transport/http-exchange.ts";
 import { MemoryNetwork } from "../transport/memory.ts";
@@ -24,7 +24,7 @@ import { Trace } from "./trace.ts";
 import { ClockDrift, Gate, HostClock, VirtualClock } from "./virtual-clock.ts";
 
 /** An iteration of Node's event loop is expensive, so this many events share one. */
-const EVENTS_A_TURN = 64;
+const EVENTS_PER_ITERATION = 64;
 
 /** Options of `SimulatedWorld`. */
 export interface WorldOptions {
@@ -45,11 +45,11 @@ export interface WorldOptions {
   readonly memoryBytes?: number;
 }
 
-const RANGE = shape<readonly [number, number]>(
+const RANGE = schema<readonly [number, number]>(
   "a list of two numbers",
   (value) => Array.isArray(value) && value.length === 2,
 );
-const OPTIONS: Shape<WorldOptions> = object(
+const OPTIONS: Schema<WorldOptions> = object(
   { seed: integer, keepTrace: flag, memoryBytes: integer, syncMs: RANGE, latencyMs: RANGE },
   "seed",
 );
@@ -106,7 +106,7 @@ export class SimulatedWorld {
     return prng((mixed ^ Math.floor(this.seed / 0x1_0000_0000)) >>> 0);
   }
 
-  #take(): boolean {
+  #runEvent(): boolean {
     const more = this.clock.runNext();
     this.trace.number(this.clock.now());
     return more;
@@ -116,7 +116,7 @@ export class SimulatedWorld {
    * Runs each event in its own immediate. Between two immediates, Node.js runs all promise callbacks. So an event
    * completes before the next one starts (docs/internals/decisions/0010).
    */
-  #run(wanted: () => boolean, take: () => void = () => void this.#take()): Promise<void> {
+  #run(wanted: () => boolean, take: () => void = () => void this.#runEvent()): Promise<void> {
     return new Promise((resolve, reject) => {
       let isOver = false;
       const turn = (): void => {
@@ -135,7 +135,7 @@ export class SimulatedWorld {
       const batch = (): void => {
         turn();
         if (isOver) return;
-        for (let i = 1; i < EVENTS_A_TURN; i++) setImmediate(turn);
+        for (let i = 1; i < EVENTS_PER_ITERATION; i++) setImmediate(turn);
         setImmediate(batch);
       };
       setImmediate(batch);
@@ -158,7 +158,7 @@ export class SimulatedWorld {
     await this.#run(
       () => more === undefined,
       () => {
-        more = this.#take();
+        more = this.#runEvent();
       },
     );
     return more!;
@@ -321,7 +321,7 @@ function passwordsOf(clock: HostClock, random: RandomSource): Passwords {
     `${salt}.${toHex(hmacStandIn(encodeUtf8(salt), encodeUtf8(password)))}`;
   const slowly = async <T>(result: T): Promise<T> => {
     // The count includes the one hash in progress.
-    if (waiting > PASSWORDS_WAITING_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    if (waiting > MAX_PENDING_HASHES) throw new StoreError("TOO_MANY_REQUESTS");
     waiting += 1;
     const ms = 20 + 80 * random();
     last = last.then(() => sleep(clock, ms));
@@ -331,8 +331,8 @@ function passwordsOf(clock: HostClock, random: RandomSource): Passwords {
   };
   return {
     hash: (password) => slowly(hashOf(password, String(Math.floor(random() * 2 ** 32)))),
-    fits: (password, hash) => slowly(hashOf(password, hash.split(".", 1)[0]!) === hash),
-    get waiting() {
+    verify: (password, hash) => slowly(hashOf(password, hash.split(".", 1)[0]!) === hash),
+    get pending() {
       return Math.max(0, waiting - 1);
     },
   };

@@ -72,11 +72,11 @@ export function isUnspecified(host: string): boolean {
 }
 
 export function isSameAddress(one: string, other: string): boolean {
-  return normal(one) === normal(other);
+  return normalize(one) === normalize(other);
 }
 
 /** Normalizes an address, so that equal addresses have one form. Text that is not an address is returned unchanged. */
-function normal(url: string): string {
+function normalize(url: string): string {
   try {
     const { host, port, secure, path } = parseAddress(url);
     return `${secure ? "wss" : "ws"}://${host}:${port}${path}`;

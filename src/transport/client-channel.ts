@@ -5,9 +5,9 @@
  */
 import { onceAborted } from "../base/abort.ts";
 import { encodeUtf8, get32 } from "../base/bytes.ts";
-import { malformedRequest, messageOf, outcomeWithoutAnswer, StoreError, tooLarge } from "../base/errors.ts";
+import { malformedRequest, messageOf, outcomeWithoutResponse, StoreError, tooLarge } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
-import { type Clock, patience, type Timer } from "../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import {
   type CallOptions,
@@ -26,14 +26,13 @@ import {
   encodeClientHello,
   encodeRequest,
   encodeWatchRequest,
-  MESSAGE_ROOM,
+  REQUEST_OVERHEAD,
   type ServerHello,
 } from "../protocol/codec.ts";
-import { type Credentials, isLoginOver, type SecretSource } from "../protocol/identity.ts";
+import { type Credentials, mustReauthenticate, type SecretSource } from "../protocol/identity.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
 import {
-  ANSWER_HEADER,
   CALL_HEADER,
   FRAME_BYTES,
   FROM_CLIENT,
@@ -41,13 +40,14 @@ import {
   FrameWriter,
   LOGIN_BYTES_MAX,
   OPERATION_BYTES,
+  RESPONSE_HEADER,
   readLeader,
   WINDOW_BYTES_MAX,
 } from "./client-wire.ts";
-import { currentLogin, foreignToken } from "./credentials.ts";
+import { currentCredentials, externalToken } from "./credentials.ts";
 import { decodeFrame, MESSAGE_OVERHEAD } from "./frame.ts";
-import { Arriving, type Connection } from "./network.ts";
-import { WaitingCalls } from "./pending-calls.ts";
+import { type Connection, ReceiveProgress } from "./network.ts";
+import { PendingCalls } from "./pending-calls.ts";
 
 export interface ChannelOptions {
   readonly clock: Clock;
@@ -92,21 +92,21 @@ export interface ClientChannel extends Channel {
 
 const RETIRED = "the client turned to another member";
 /** At each tick, the channel checks for silence. There are at least this many ticks in `keepAliveTimeMs`. */
-const BEATS = 2;
-const BEAT_MAX_MS = 2_500;
+const TICKS = 2;
+const TICK_MAX_MS = 2_500;
 /**
  * A client that has nothing to send pings after this many times `keepAliveTimeMs`, so that the server does not drop it.
  */
-const MUTE_TIMES = 5;
-/** The longest wait before that ping, unless `keepAliveTimeMs` is longer. `MUTE_MAX_MS` limits `keepAliveTimeMs`. */
-const MUTE_MS = 5_000;
-const MUTE_MAX_MS = 10_000;
+const IDLE_PING_FACTOR = 5;
+/** The longest wait before that ping, unless `keepAliveTimeMs` is longer. `KEEP_ALIVE_TIME_MAX_MS` limits `keepAliveTimeMs`. */
+const IDLE_PING_MS = 5_000;
+const KEEP_ALIVE_TIME_MAX_MS = 10_000;
 /**
  * If the process was paused for this long (a frozen serverless function, a closed laptop), the server may have dropped
- * the connection silently. So it must then respond to a ping within `THAW_MS`.
+ * the connection silently. So it must then respond to a ping within `RESUME_PROBE_MS`.
  */
-const FROZEN_MS = 2_000;
-const THAW_MS = 300;
+const PAUSED_MS = 2_000;
+const RESUME_PROBE_MS = 300;
 
 interface OpenWatch {
   readonly receiver: WatchReceiver;
@@ -137,7 +137,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
     };
     const unavailable = (why: string, cause?: unknown): StoreError =>
       new StoreError("UNAVAILABLE", { message: `quorate: ${connection.remote} ${why}`, cause });
-    const timer = patience(options.clock, options.timeoutMs, () =>
+    const timer = pauseAwareTimeout(options.clock, options.timeoutMs, () =>
       fail(unavailable(`did not answer within ${options.timeoutMs} ms`)),
     );
     connection.onClose = (reason) => fail(unavailable(`closed the connection: ${reason}`));
@@ -156,7 +156,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
       }
       timer.cancel();
       const channel = new SocketChannel(connection, hello, options);
-      channel.logIn(options.signal).then(
+      channel.authenticate(options.signal).then(
         () => resolve(channel),
         (error) => {
           channel.close();
@@ -177,7 +177,7 @@ class SocketChannel implements ClientChannel {
   leader: LeaderChange | undefined;
   onLeader: ((leader: LeaderChange) => void) | undefined;
   readonly #connection: Connection;
-  readonly #arriving: Arriving;
+  readonly #arriving: ReceiveProgress;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #hello: ServerHello;
@@ -185,87 +185,87 @@ class SocketChannel implements ClientChannel {
   readonly #maxReceiveBytes: number;
   readonly #maxCalls: number;
   /** Each call carries the maximum response size that its caller accepts. */
-  readonly #pending: WaitingCalls<number>;
+  readonly #pending: PendingCalls<number>;
   readonly #watching = new Map<number, OpenWatch>();
   /** Messages for the next frame. */
-  #asks: QueuedMessage[] = [];
+  #outbox: QueuedMessage[] = [];
   #lastWatch = 1;
   #lastFrameBytes = 1_024;
-  readonly #beat: Timer;
-  readonly #pingBeats: number;
-  readonly #lostBeats: number;
-  readonly #beatMs: number;
-  readonly #muteMs: number;
-  #silentBeats = 0;
-  #spokeAt: number;
+  readonly #ticker: Timer;
+  readonly #pingTicks: number;
+  readonly #lostTicks: number;
+  readonly #tickMs: number;
+  readonly #idlePingMs: number;
+  #silentTicks = 0;
+  #lastSentAt: number;
   /** The client has sent something after the server's last frame. */
-  #hasSpoken = false;
+  #hasSent = false;
   #frames = 0;
   readonly #credentials: Credentials | SecretSource | undefined;
   /** Authentication has succeeded. If the member rejects the token later, a new connection authenticates again. */
-  #isLoggedIn = false;
+  #isAuthenticated = false;
   readonly #timeoutMs: number;
   readonly #suspectMs: number;
-  #suspicion: Timer | undefined;
+  #probeTimer: Timer | undefined;
   /** When this process last ran, by both clocks: one of them may stop while the machine sleeps. */
   #ranAt: readonly [now: number, wallNow: number];
-  #isThawing = false;
-  #forgetSignal: () => void = () => {};
+  #isResuming = false;
+  #removeAbortListener: () => void = () => {};
   #ended: StoreError | undefined;
   #end!: () => void;
 
   constructor(connection: Connection, hello: ServerHello, options: ChannelOptions) {
     this.#connection = connection;
-    this.#arriving = new Arriving(connection);
+    this.#arriving = new ReceiveProgress(connection);
     this.#clock = options.clock;
     this.#log = options.log;
     this.#hello = hello;
     this.clusterId = hello.clusterId;
     this.memberId = hello.memberId;
-    const frameRoom = hello.maxMessageBytes - MESSAGE_OVERHEAD - CALL_HEADER - OPERATION_BYTES;
-    this.#maxSendBytes = Math.min(options.maxSendBytes ?? 2 << 20, frameRoom);
+    const frameCapacity = hello.maxMessageBytes - MESSAGE_OVERHEAD - CALL_HEADER - OPERATION_BYTES;
+    this.#maxSendBytes = Math.min(options.maxSendBytes ?? 2 << 20, frameCapacity);
     this.#maxReceiveBytes = options.maxReceiveBytes ?? Infinity;
     this.#credentials = options.credentials;
     this.#timeoutMs = options.timeoutMs;
     this.#maxCalls = Math.min(options.maxCalls ?? 1 << 16, hello.maxCalls);
-    this.#pending = new WaitingCalls({
+    this.#pending = new PendingCalls({
       clock: options.clock,
       maxCalls: this.#maxCalls,
       maxBytes: Math.min(options.maxCallBytes ?? 64 << 20, hello.maxCallBytes),
       givenUp: ({ number, isSent, options }) => {
-        if (isSent && options.signal !== undefined) this.#ask((writer) => writer.cancel(number));
+        if (isSent && options.signal !== undefined) this.#enqueue((writer) => writer.cancel(number));
       },
     });
     this.closed = new Promise((resolve) => {
       this.#end = resolve;
     });
-    const pingAfterMs = Math.min(options.keepAliveTimeMs ?? 1_000, MUTE_MAX_MS);
-    const beatMs = Math.min(pingAfterMs / BEATS, BEAT_MAX_MS);
+    const pingAfterMs = Math.min(options.keepAliveTimeMs ?? 1_000, KEEP_ALIVE_TIME_MAX_MS);
+    const tickMs = Math.min(pingAfterMs / TICKS, TICK_MAX_MS);
     const silentMs = options.keepAliveTimeoutMs ?? 3_000;
     // A tick may come slightly early. Without this half tick, the ping would then wait for the next tick.
-    this.#muteMs = Math.min(MUTE_TIMES * pingAfterMs, Math.max(pingAfterMs, MUTE_MS)) - beatMs / 2;
-    this.#spokeAt = this.#clock.now();
-    this.#beatMs = beatMs;
-    this.#ranAt = [this.#spokeAt, this.#clock.wallNow()];
-    this.#pingBeats = Math.ceil(pingAfterMs / beatMs);
+    this.#idlePingMs = Math.min(IDLE_PING_FACTOR * pingAfterMs, Math.max(pingAfterMs, IDLE_PING_MS)) - tickMs / 2;
+    this.#lastSentAt = this.#clock.now();
+    this.#tickMs = tickMs;
+    this.#ranAt = [this.#lastSentAt, this.#clock.wallNow()];
+    this.#pingTicks = Math.ceil(pingAfterMs / tickMs);
     // After a late tick, the next one may come immediately. So wait for at least two ticks, to give the server time to
     // respond.
-    this.#lostBeats = this.#pingBeats + Math.max(BEATS, Math.ceil(silentMs / beatMs));
+    this.#lostTicks = this.#pingTicks + Math.max(TICKS, Math.ceil(silentMs / tickMs));
     this.#suspectMs = silentMs / 3;
-    this.#beat = this.#clock.every(beatMs, () => this.#onBeat());
+    this.#ticker = this.#clock.every(tickMs, () => this.#onTick());
     connection.onFrame = this.#onFrame;
     connection.onClose = (reason) => this.#finish("CONNECTION_LOST", `the connection was lost: ${reason}`);
-    this.#forgetSignal = onceAborted(options.signal, () => this.close());
+    this.#removeAbortListener = onceAborted(options.signal, () => this.close());
   }
 
   /** Does nothing without credentials. Also succeeds if the cluster has authentication disabled. */
-  async logIn(signal: AbortSignal | undefined): Promise<void> {
+  async authenticate(signal: AbortSignal | undefined): Promise<void> {
     const credentials = this.#credentials;
     const options = { timeoutMs: this.#timeoutMs };
     if (credentials === undefined) return;
     const waiting = { clock: this.#clock, timeoutMs: this.#timeoutMs, signal };
     if (typeof credentials === "function") {
-      this.#useToken(await foreignToken(credentials, waiting));
+      this.#useToken(await externalToken(credentials, waiting));
       // This request succeeds only if the member accepts the token.
       await this.call({ kind: "memberList" }, options).catch((error: unknown) => {
         if (!StoreError.is(error, "NOT_SUPPORTED_FOR_LEARNER")) throw error;
@@ -274,13 +274,13 @@ class SocketChannel implements ClientChannel {
       });
     } else {
       try {
-        const login = await currentLogin(credentials, waiting);
+        const login = await currentCredentials(credentials, waiting);
         this.#useToken((await this.call({ kind: "authenticate", ...login }, options)).result.token);
       } catch (error) {
         if (!StoreError.is(error, "AUTH_NOT_ENABLED")) throw error;
       }
     }
-    this.#isLoggedIn = true;
+    this.#isAuthenticated = true;
   }
 
   #useToken(token: string): void {
@@ -296,25 +296,25 @@ class SocketChannel implements ClientChannel {
   }
 
   /** Returns an error after which the client retries the call on a new connection, and authenticates there. */
-  #logInAgain(): StoreError {
+  #reauthenticate(): StoreError {
     this.#clock.defer(() => this.retire());
     return new StoreError("CONNECTION_LOST", { message: "quorate: the login is no longer valid" });
   }
 
   /** Reports the member's limit, which may be lower than that of this channel. */
-  #refusalOf({ length }: Uint8Array): StoreError {
-    return tooLarge(length, Math.min(this.#maxSendBytes, this.#hello.maxMessageBytes - MESSAGE_ROOM));
+  #tooLargeError({ length }: Uint8Array): StoreError {
+    return tooLarge(length, Math.min(this.#maxSendBytes, this.#hello.maxMessageBytes - REQUEST_OVERHEAD));
   }
 
   call<Q extends Request>(request: Q, options: CallOptions): Promise<Response<ResultOf<Q>>> {
     return new Promise<Response>((resolve, reject) => {
       if (this.#ended !== undefined) throw this.#ended;
       const body = encodeRequest(request);
-      if (body.length > this.#maxSendBytes) throw this.#refusalOf(body);
+      if (body.length > this.#maxSendBytes) throw this.#tooLargeError(body);
       // The member chooses the size of a snapshot's parts.
       const maxBytes = request.kind === "snapshot" ? Infinity : this.#maxReceiveBytes;
       const call = this.#pending.add(request, options, body.length, maxBytes, resolve, reject);
-      this.#ask((writer, now) => {
+      this.#enqueue((writer, now) => {
         // The call may have failed before its request was sent, and its caller was told that it was not sent.
         if (this.#pending.get(call.number) !== call) return;
         writer.call(call.number, options.timeoutMs, options.signal !== undefined, options.operation, body);
@@ -325,13 +325,13 @@ class SocketChannel implements ClientChannel {
 
   watch(receiver: WatchReceiver, options: WatchStreamOptions = {}): WatchStream {
     const { requireLeader = false, windowBytes = WATCH_WINDOW_BYTES } = options;
-    let refused = this.#ended;
-    if (this.#watching.size >= this.#maxCalls) refused ??= new StoreError("TOO_MANY_REQUESTS");
+    let rejection = this.#ended;
+    if (this.#watching.size >= this.#maxCalls) rejection ??= new StoreError("TOO_MANY_REQUESTS");
     if (!Number.isInteger(windowBytes) || windowBytes < 1 || windowBytes > WINDOW_BYTES_MAX) {
-      refused ??= malformedRequest(`a watch's window must be 1 to ${WINDOW_BYTES_MAX} bytes`);
+      rejection ??= malformedRequest(`a watch's window must be 1 to ${WINDOW_BYTES_MAX} bytes`);
     }
-    if (refused !== undefined) {
-      const error = refused;
+    if (rejection !== undefined) {
+      const error = rejection;
       this.#clock.defer(() => receiver.ended(error));
       return { request() {}, consumed() {}, close() {} };
     }
@@ -340,12 +340,12 @@ class SocketChannel implements ClientChannel {
     const stream = this.#lastWatch;
     const watching: OpenWatch = { receiver, windowBytes, read: 0 };
     this.#watching.set(stream, watching);
-    this.#ask((writer) => writer.watch(stream, requireLeader, windowBytes));
+    this.#enqueue((writer) => writer.watch(stream, requireLeader, windowBytes));
     const isOpen = (): boolean => this.#watching.get(stream) === watching;
     const close = (): void => {
       if (!isOpen()) return;
       this.#watching.delete(stream);
-      this.#ask((writer) => writer.cancel(stream));
+      this.#enqueue((writer) => writer.cancel(stream));
     };
     return {
       request: (request) => {
@@ -355,12 +355,12 @@ class SocketChannel implements ClientChannel {
         if (body.length > this.#maxSendBytes) {
           // The server closes the connection if a frame is too large, which would fail every other call too. So reject
           // the request here.
-          const error = this.#refusalOf(body);
+          const error = this.#tooLargeError(body);
           close();
           this.#clock.defer(() => receiver.ended(error));
           return;
         }
-        this.#ask((writer) => writer.answer(FROM_CLIENT.ask, stream, body), body.length);
+        this.#enqueue((writer) => writer.response(FROM_CLIENT.watchRequest, stream, body), body.length);
       },
       consumed: (bytes) => {
         if (!isOpen()) return;
@@ -370,16 +370,16 @@ class SocketChannel implements ClientChannel {
         if (watching.read * 4 < windowBytes) return;
         const credit = watching.read;
         watching.read = 0;
-        this.#ask((writer) => writer.credit(stream, credit));
+        this.#enqueue((writer) => writer.credit(stream, credit));
       },
       close,
     };
   }
 
-  #ask(write: QueuedMessage["write"], bodyBytes = 0): void {
+  #enqueue(write: QueuedMessage["write"], bodyBytes = 0): void {
     // The messages of one event loop iteration share a frame.
-    if (this.#asks.length === 0) this.#clock.defer(() => this.#flush());
-    this.#asks.push({ bytes: MESSAGE_OVERHEAD + CALL_HEADER + bodyBytes, write });
+    if (this.#outbox.length === 0) this.#clock.defer(() => this.#flush());
+    this.#outbox.push({ bytes: MESSAGE_OVERHEAD + CALL_HEADER + bodyBytes, write });
   }
 
   suspect(): void {
@@ -388,19 +388,19 @@ class SocketChannel implements ClientChannel {
 
   /** Pings the server, and calls `silent` if nothing arrives within `ms`. */
   #probe(ms: number, silent: () => void): void {
-    if (this.#suspicion !== undefined || this.#ended !== undefined) return;
+    if (this.#probeTimer !== undefined || this.#ended !== undefined) return;
     this.#ping();
     const frames = this.#frames;
-    const arriving = new Arriving(this.#connection);
-    this.#suspicion = patience(this.#clock, ms, () => {
-      this.#suspicion = undefined;
+    const arriving = new ReceiveProgress(this.#connection);
+    this.#probeTimer = pauseAwareTimeout(this.#clock, ms, () => {
+      this.#probeTimer = undefined;
       if (this.#frames === frames && !arriving.hasNewBytes) silent();
-      if (this.#isThawing) this.#thawed();
+      if (this.#isResuming) this.#resumed();
     });
   }
 
-  #thawed(): void {
-    this.#isThawing = false;
+  #resumed(): void {
+    this.#isResuming = false;
     this.#flush();
   }
 
@@ -436,16 +436,16 @@ class SocketChannel implements ClientChannel {
     const now = this.#clock.now();
     this.#ranAt = [now, wallNow];
     // After a pause of this process, requests wait until the server has responded to a ping.
-    if (Math.max(now - ranAt, wallNow - ranWallAt) >= this.#beatMs + FROZEN_MS) {
-      this.#isThawing = true;
-      this.#probe(THAW_MS, () => this.retire());
+    if (Math.max(now - ranAt, wallNow - ranWallAt) >= this.#tickMs + PAUSED_MS) {
+      this.#isResuming = true;
+      this.#probe(RESUME_PROBE_MS, () => this.retire());
     }
-    if (this.#isThawing) return;
-    const asks = this.#asks;
-    this.#asks = [];
+    if (this.#isResuming) return;
+    const outbox = this.#outbox;
+    this.#outbox = [];
     const frameBytes = Math.min(FRAME_BYTES, this.#hello.maxMessageBytes);
     let writer = new FrameWriter(this.#lastFrameBytes);
-    for (const { bytes, write } of asks) {
+    for (const { bytes, write } of outbox) {
       if (writer.length > 0 && writer.length + bytes > frameBytes) {
         this.#send(writer);
         writer = new FrameWriter(this.#lastFrameBytes);
@@ -456,10 +456,10 @@ class SocketChannel implements ClientChannel {
   }
 
   readonly #onFrame = (frame: Uint8Array): void => {
-    this.#silentBeats = 0;
-    this.#hasSpoken = false;
+    this.#silentTicks = 0;
+    this.#hasSent = false;
     this.#frames += 1;
-    if (this.#isThawing) this.#thawed();
+    if (this.#isResuming) this.#resumed();
     try {
       decodeFrame(frame, (message) => this.#onMessage(message));
     } catch (error) {
@@ -478,7 +478,7 @@ class SocketChannel implements ClientChannel {
       return;
     }
     const isEvents = type === FROM_SERVER.events;
-    if ((type !== FROM_SERVER.answer && type !== FROM_SERVER.error && !isEvents) || message.length < ANSWER_HEADER) {
+    if ((type !== FROM_SERVER.answer && type !== FROM_SERVER.error && !isEvents) || message.length < RESPONSE_HEADER) {
       throw new RangeError("unknown message");
     }
     const call = get32(message, 1);
@@ -490,40 +490,40 @@ class SocketChannel implements ClientChannel {
     const pending = this.#pending.get(call);
     // The call has already failed on this side.
     if (pending === undefined) return;
-    const bytes = message.length - ANSWER_HEADER;
+    const bytes = message.length - RESPONSE_HEADER;
     let error: StoreError;
-    if (type === FROM_SERVER.error) error = decodeError(message, ANSWER_HEADER);
+    if (type === FROM_SERVER.error) error = decodeError(message, RESPONSE_HEADER);
     else if (bytes <= pending.more) {
-      const response = decodeResponse(message, this.#hello, ANSWER_HEADER);
+      const response = decodeResponse(message, this.#hello, RESPONSE_HEADER);
       this.#pending.end(pending);
       pending.resolve(response);
       return;
     } else {
       // The server responded without an error, so a write was applied.
       error = new StoreError("RESPONSE_TOO_LARGE", {
-        outcome: outcomeWithoutAnswer(pending.changesNothing, "answered"),
+        outcome: outcomeWithoutResponse(pending.changesNothing, "answered"),
         details: { bytes, maxReceiveBytes: pending.more },
       });
     }
     this.#pending.end(pending);
-    const isOver = this.#isLoggedIn && error.code === "UNAUTHENTICATED" && isLoginOver(error.message);
-    pending.reject(isOver ? this.#logInAgain() : error);
+    const isOver = this.#isAuthenticated && error.code === "UNAUTHENTICATED" && mustReauthenticate(error.message);
+    pending.reject(isOver ? this.#reauthenticate() : error);
   }
 
   #onEvents(stream: number, watching: OpenWatch, message: Uint8Array): void {
     switch (message[0]) {
       case FROM_SERVER.events: {
-        const response = decodeWatchResponse(message, this.#hello, ANSWER_HEADER);
-        if (!this.#isLoggedIn || !response.canceled || !isLoginOver(response.cancelReason)) {
-          watching.receiver.receive(response, message.length - ANSWER_HEADER);
+        const response = decodeWatchResponse(message, this.#hello, RESPONSE_HEADER);
+        if (!this.#isAuthenticated || !response.canceled || !mustReauthenticate(response.cancelReason)) {
+          watching.receiver.receive(response, message.length - RESPONSE_HEADER);
           return;
         }
         this.#watching.delete(stream);
-        watching.receiver.ended(this.#logInAgain());
+        watching.receiver.ended(this.#reauthenticate());
         return;
       }
       case FROM_SERVER.error: {
-        const error = decodeError(message, ANSWER_HEADER);
+        const error = decodeError(message, RESPONSE_HEADER);
         this.#watching.delete(stream);
         watching.receiver.ended(error);
         return;
@@ -540,17 +540,17 @@ class SocketChannel implements ClientChannel {
    * An idle client pings only occasionally, to show that it is alive. Otherwise thousands of idle clients would keep
    * the server busy.
    */
-  #onBeat(): void {
+  #onTick(): void {
     // An idle client must detect a pause of its process too.
     this.#flush();
-    const mustSpeak = this.#clock.now() - this.#spokeAt >= this.#muteMs;
-    if (this.#silentBeats === this.#pingBeats - 1 && !mustSpeak && !this.#hasSpoken && this.#isIdle) return;
-    this.#silentBeats = Math.max(this.#silentBeats + 1, mustSpeak ? this.#pingBeats : 0);
+    const mustPing = this.#clock.now() - this.#lastSentAt >= this.#idlePingMs;
+    if (this.#silentTicks === this.#pingTicks - 1 && !mustPing && !this.#hasSent && this.#isIdle) return;
+    this.#silentTicks = Math.max(this.#silentTicks + 1, mustPing ? this.#pingTicks : 0);
     // `hasNewBytes` says whether bytes have arrived since it was last read. So read it only from the first ping on.
-    const isComing = this.#silentBeats >= this.#pingBeats && this.#arriving.hasNewBytes;
-    if (this.#silentBeats > this.#pingBeats && isComing) this.#silentBeats = this.#pingBeats;
-    if (this.#silentBeats >= this.#lostBeats) this.#lost();
-    else if (this.#silentBeats >= this.#pingBeats) this.#ping();
+    const isComing = this.#silentTicks >= this.#pingTicks && this.#arriving.hasNewBytes;
+    if (this.#silentTicks > this.#pingTicks && isComing) this.#silentTicks = this.#pingTicks;
+    if (this.#silentTicks >= this.#lostTicks) this.#lost();
+    else if (this.#silentTicks >= this.#pingTicks) this.#ping();
   }
 
   get #isIdle(): boolean {
@@ -566,8 +566,8 @@ class SocketChannel implements ClientChannel {
   #send(writer: FrameWriter): void {
     // The next frame probably has a similar size, so reserve as many bytes for it.
     this.#lastFrameBytes = Math.min(FRAME_BYTES, Math.max(1_024, writer.length));
-    this.#spokeAt = this.#clock.now();
-    this.#hasSpoken = true;
+    this.#lastSentAt = this.#clock.now();
+    this.#hasSent = true;
     this.#connection.send(writer.finish());
   }
 
@@ -579,13 +579,13 @@ class SocketChannel implements ClientChannel {
     if (this.#ended !== undefined) return;
     const message = `quorate: ${why}`;
     this.#ended = new StoreError(code, { message });
-    this.#forgetSignal();
-    this.#beat.cancel();
-    this.#suspicion?.cancel();
+    this.#removeAbortListener();
+    this.#ticker.cancel();
+    this.#probeTimer?.cancel();
     this.#pending.stop();
     this.#connection.onFrame = () => {};
     this.#pending.giveUpAll(code, { message });
-    this.#asks = [];
+    this.#outbox = [];
     this.#endWatches(this.#ended);
     this.#end();
     this.#connection.close(why);

@@ -34,13 +34,22 @@ import { Slab } from "../base/slab.ts";
 import type { LeaderChange, OperationId } from "../protocol/channel.ts";
 import { MESSAGE_OVERHEAD } from "./frame.ts";
 
-export const FROM_CLIENT = { hello: 1, call: 2, cancel: 3, ping: 4, watch: 5, ask: 6, credit: 7, login: 8 } as const;
+export const FROM_CLIENT = {
+  hello: 1,
+  call: 2,
+  cancel: 3,
+  ping: 4,
+  watch: 5,
+  watchRequest: 6,
+  credit: 7,
+  login: 8,
+} as const;
 export const FROM_SERVER = { hello: 1, answer: 2, error: 3, pong: 4, events: 5, leader: 6 } as const;
 
 /** The header size of a call in bytes, without its operation id. */
 export const CALL_HEADER = 10;
 /** The header size of a response in bytes. */
-export const ANSWER_HEADER = 5;
+export const RESPONSE_HEADER = 5;
 export const CANCELLABLE = 1;
 export const HAS_OPERATION = 2;
 export const OPERATION_BYTES = 24;
@@ -66,7 +75,7 @@ export class FrameWriter {
   length: number = 0;
 
   constructor(capacity: number) {
-    this.#bytes = frames.cut(capacity);
+    this.#bytes = frames.allocate(capacity);
   }
 
   call(
@@ -89,8 +98,8 @@ export class FrameWriter {
   }
 
   /** Writes the number of a call or stream, then a body in one or two parts. */
-  answer(type: number, call: number, body: Uint8Array, rest: Uint8Array = EMPTY): void {
-    const at = this.#numbered(type, call, ANSWER_HEADER + body.length + rest.length);
+  response(type: number, call: number, body: Uint8Array, rest: Uint8Array = EMPTY): void {
+    const at = this.#numbered(type, call, RESPONSE_HEADER + body.length + rest.length);
     this.#bytes.set(body, at + 4);
     if (rest.length > 0) this.#bytes.set(rest, at + 4 + body.length);
   }
@@ -139,7 +148,7 @@ export class FrameWriter {
   }
 
   #grow(needed: number): void {
-    const bytes = frames.cut(Math.max(needed, 2 * this.#bytes.length));
+    const bytes = frames.allocate(Math.max(needed, 2 * this.#bytes.length));
     bytes.set(this.finish());
     this.#bytes = bytes;
   }

@@ -13,7 +13,7 @@ export interface SecretWait {
   readonly signal?: AbortSignal | undefined;
 }
 
-export async function foreignToken(source: SecretSource, waiting: SecretWait): Promise<string> {
+export async function externalToken(source: SecretSource, waiting: SecretWait): Promise<string> {
   // A token from a file often ends with a line break.
   const token = (await secretOf(source, "token", waiting)).trim();
   if (!TOKEN.test(token)) throw noSecret("token", "returned characters that no token has");
@@ -21,7 +21,7 @@ export async function foreignToken(source: SecretSource, waiting: SecretWait): P
 }
 
 /** The name and the current password. */
-export async function currentLogin(
+export async function currentCredentials(
   { name, password }: Credentials,
   waiting: SecretWait,
 ): Promise<{ readonly name: string; readonly password: string }> {

@@ -6,7 +6,7 @@
 /** When more frames are skipped, missing ones that are more than this many numbers back count as lost. */
 const WINDOW = 1_024;
 
-export class Arrivals {
+export class DedupWindow {
   #newest = 0;
   /** Numbers below `#newest` whose frames have not arrived yet. */
   readonly #missing = new Set<number>();

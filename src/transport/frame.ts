@@ -11,11 +11,11 @@ import { EMPTY, get32, isBytes } from "../base/bytes.ts";
 /** The size of the length prefix of each message. */
 export const MESSAGE_OVERHEAD = 4;
 
-/** If the frame fits into `room`, it is written there. */
-export function encodeFrame(messages: readonly (Uint8Array | PendingBytes)[], room: Uint8Array = EMPTY): Uint8Array {
+/** If the frame fits into `buffer`, it is written there. */
+export function encodeFrame(messages: readonly (Uint8Array | PendingBytes)[], buffer: Uint8Array = EMPTY): Uint8Array {
   let length = 0;
   for (const message of messages) length += MESSAGE_OVERHEAD + message.length;
-  const writer = new ByteWriter(length <= room.length ? room.subarray(0, length) : new Uint8Array(length));
+  const writer = new ByteWriter(length <= buffer.length ? buffer.subarray(0, length) : new Uint8Array(length));
   for (const message of messages) {
     if (isBytes(message)) writer.bytes(message);
     else {

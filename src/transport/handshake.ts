@@ -33,9 +33,9 @@
  * the proof, and gives no proof itself.
  */
 import { concatBytes, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
-import { type ErrorCode, FAILURES, messageOf, StoreError } from "../base/errors.ts";
+import { ERRORS, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId } from "../base/ids.ts";
-import { type Clock, patience, type Timer } from "../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import type { Connection } from "./network.ts";
 
@@ -115,7 +115,7 @@ export class Handshake {
   readonly #timer: Timer;
   #purpose: Purpose;
   /** The frame that has to come next. */
-  #awaits: HandshakeState;
+  #expects: HandshakeState;
   #lastKind = 0;
   #open: Uint8Array = new Uint8Array(0);
   #challenge: Uint8Array = new Uint8Array(0);
@@ -124,7 +124,7 @@ export class Handshake {
   /** The other side belongs to another cluster, and gets this error after its proof. */
   #mismatch: StoreError | undefined;
   #readySent = false;
-  #readyCame = false;
+  #readyReceived = false;
 
   /** `dials` is set on the side that dialled. */
   constructor(
@@ -139,12 +139,12 @@ export class Handshake {
     this.#target = dials?.target;
     this.#purpose = dials?.purpose ?? "messages";
     this.#key = encodeUtf8(`quorate-peer/${options.secret ?? ""}`);
-    this.#awaits = dials === undefined ? "open" : "challenge";
-    this.#timer = patience(options.clock, options.timeoutMs, () =>
-      this.refuse(new StoreError("TIMEOUT", { message: `no handshake within ${options.timeoutMs} ms` })),
+    this.#expects = dials === undefined ? "open" : "challenge";
+    this.#timer = pauseAwareTimeout(options.clock, options.timeoutMs, () =>
+      this.reject(new StoreError("TIMEOUT", { message: `no handshake within ${options.timeoutMs} ms` })),
     );
     connection.onFrame = (frame) => this.#onFrame(frame);
-    connection.onClose = (reason) => this.#end(refusalOf(reason), "the other side");
+    connection.onClose = (reason) => this.#end(errorFromCloseReason(reason), "the other side");
     if (dials !== undefined) this.#sendOpen(dials.target);
   }
 
@@ -154,35 +154,35 @@ export class Handshake {
   }
 
   /** Closes the connection. The other side gets the error's code and text as the reason. */
-  refuse(error: StoreError): void {
-    if (this.#awaits === "ended") return;
+  reject(error: StoreError): void {
+    if (this.#expects === "ended") return;
     this.connection.onClose = () => {};
     this.connection.close(`${error.code}: ${error.message.replace(/^(quorate|etcdserver): /, "")}`);
     this.#end(error, "this side");
   }
 
   #end(error: StoreError, by: "this side" | "the other side"): void {
-    if (this.#awaits === "ended") return;
-    this.#awaits = "ended";
+    if (this.#expects === "ended") return;
+    this.#expects = "ended";
     this.#timer.cancel();
     this.connection.onFrame = () => {};
     this.#events.onFailed(error, by);
   }
 
   #onFrame(frame: Uint8Array): void {
-    if (this.#awaits === "ended") return;
+    if (this.#expects === "ended") return;
     try {
       this.#read(frame);
     } catch (error) {
       const known = StoreError.is(error)
         ? error
         : new StoreError("INVALID_REQUEST", { message: `malformed handshake: ${messageOf(error)}`, cause: error });
-      this.refuse(known);
+      this.reject(known);
     }
   }
 
   #read(frame: Uint8Array): void {
-    const hasHello = this.#proven || this.#awaits === "welcome";
+    const hasHello = this.#proven || this.#expects === "welcome";
     if (frame.length > (hasHello ? HANDSHAKE_BYTES_MAX : UNPROVEN_BYTES_MAX)) throw new RangeError("frame too large");
     if (!isHandshakeFrame(frame)) throw new RangeError("not a frame of a handshake");
     const view = viewOf(frame);
@@ -196,7 +196,7 @@ export class Handshake {
     const kind = frame[6]!;
     // The simulator's network may duplicate a frame.
     if (kind > 0 && kind <= this.#lastKind) return;
-    const step = this.#awaits;
+    const step = this.#expects;
     if (step === "ended" || kind !== KIND[step]) throw new RangeError(`unexpected frame of kind ${kind}`);
     this.#lastKind = kind;
     switch (step) {
@@ -210,15 +210,15 @@ export class Handshake {
         requireLength(frame, HEAD + PROOF);
         this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF));
         if (this.#mismatch !== undefined) {
-          this.refuse(this.#mismatch);
+          this.reject(this.#mismatch);
           this.#o.otherCluster?.onProven(this.#peer!);
           return;
         }
-        this.#admit((refusal) => {
-          if (refusal.code === "MEMBER_REMOVED" && this.#isForMessages) this.#welcome();
+        this.#admit((rejection) => {
+          if (rejection.code === "MEMBER_REMOVED" && this.#isForMessages) this.#welcome();
         });
         this.#welcome();
-        this.#awaits = this.#isForMessages ? "hello" : "ready";
+        this.#expects = this.#isForMessages ? "hello" : "ready";
         return;
       case "welcome":
         if (frame.length < HEAD + PROOF) throw new RangeError("cut short");
@@ -229,17 +229,17 @@ export class Handshake {
           this.#done();
           return;
         }
-        this.#awaits = "ready";
+        this.#expects = "ready";
         this.#send(KIND.hello, this.#o.hello());
-        this.#heed(frame.slice(HEAD + PROOF));
+        this.#handleHello(frame.slice(HEAD + PROOF));
         return;
       case "hello":
-        this.#awaits = "ready";
-        this.#heed(frame.slice(HEAD));
+        this.#expects = "ready";
+        this.#handleHello(frame.slice(HEAD));
         return;
       case "ready":
         requireLength(frame, HEAD);
-        this.#readyCame = true;
+        this.#readyReceived = true;
         if (this.#readySent || !this.#isForMessages) this.#done();
         return;
     }
@@ -271,11 +271,11 @@ export class Handshake {
     if (purpose === undefined) throw new RangeError(`unknown purpose ${frame[HEAD]}`);
     this.#purpose = purpose;
     const from = memberId(view.getBigUint64(HEAD + 10));
-    let answersAs: Pick<PeerIdentity, "id" | "clusterId"> = self;
+    let respondsAs: Pick<PeerIdentity, "id" | "clusterId"> = self;
     const theirs = clusterId(view.getBigUint64(HEAD + 2));
     if (this.#isForMessages && theirs !== self.clusterId && this.#o.otherCluster?.isWanted() === true) {
       this.#mismatch = this.#otherCluster(theirs);
-      answersAs = { id: memberId(view.getBigUint64(HEAD + 18)), clusterId: theirs };
+      respondsAs = { id: memberId(view.getBigUint64(HEAD + 18)), clusterId: theirs };
     } else if (purpose !== "question") {
       this.#checkCluster(theirs);
       const to = memberId(view.getBigUint64(HEAD + 18));
@@ -294,15 +294,15 @@ export class Handshake {
     this.#setPeer(from, view, HEAD + 26);
     this.#open = frame.slice();
     const body = new Uint8Array(45);
-    const answer = viewOf(body);
+    const bodyView = viewOf(body);
     body[0] = secret === undefined ? 0 : 1;
-    answer.setBigUint64(1, answersAs.clusterId);
-    answer.setBigUint64(9, answersAs.id);
+    bodyView.setBigUint64(1, respondsAs.clusterId);
+    bodyView.setBigUint64(9, respondsAs.id);
     writeCounter(body, 17, self.incarnation);
-    answer.setUint32(25, maxFrameBytes);
+    bodyView.setUint32(25, maxFrameBytes);
     body.set(random.bytes(NONCE), 29);
     this.#challenge = this.#send(KIND.challenge, body);
-    this.#awaits = "proof";
+    this.#expects = "proof";
   }
 
   #readChallenge(frame: Uint8Array, view: DataView): void {
@@ -318,7 +318,7 @@ export class Handshake {
     this.#setPeer(from, view, HEAD + 17);
     this.#challenge = frame.slice();
     this.#send(KIND.proof, this.#prove("dialling"));
-    this.#awaits = "welcome";
+    this.#expects = "welcome";
   }
 
   #setPeer(id: MemberId, view: DataView, at: number): void {
@@ -362,34 +362,34 @@ export class Handshake {
     this.connection.trust?.();
   }
 
-  #admit(before: (refusal: StoreError) => void = () => {}): void {
-    const refusal = this.#o.admit(this.#peer!);
-    if (refusal === undefined) return;
-    before(refusal);
-    throw refusal;
+  #admit(before: (rejection: StoreError) => void = () => {}): void {
+    const rejection = this.#o.admit(this.#peer!);
+    if (rejection === undefined) return;
+    before(rejection);
+    throw rejection;
   }
 
   #welcome(): void {
     this.#send(KIND.welcome, concatBytes([this.#prove("accepting"), this.#isForMessages ? this.#o.hello() : NOTHING]));
   }
 
-  #heed(hello: Uint8Array): void {
+  #handleHello(hello: Uint8Array): void {
     this.#o.onHello(this.#peer!.id, hello).then(
       () => {
-        if (this.#awaits === "ended") return;
+        if (this.#expects === "ended") return;
         this.#send(KIND.ready, NOTHING);
         this.#readySent = true;
-        if (this.#readyCame) this.#done();
+        if (this.#readyReceived) this.#done();
       },
       (error: unknown) => {
         const message = `the hello was refused: ${messageOf(error)}`;
-        this.refuse(new StoreError(StoreError.is(error) ? error.code : "INVALID_REQUEST", { message, cause: error }));
+        this.reject(new StoreError(StoreError.is(error) ? error.code : "INVALID_REQUEST", { message, cause: error }));
       },
     );
   }
 
   #done(): void {
-    this.#awaits = "ended";
+    this.#expects = "ended";
     this.#timer.cancel();
     this.connection.onFrame = () => {};
     this.connection.onClose = () => {};
@@ -415,10 +415,10 @@ export function isHandshakeFrame(frame: Uint8Array): boolean {
 }
 
 /** The error for a closed connection. `reason` comes from the other side, or says how the connection was lost. */
-export function refusalOf(reason: string): StoreError {
+export function errorFromCloseReason(reason: string): StoreError {
   const match = /^([A-Z_]+): (.*)$/s.exec(reason);
   const code = match?.[1];
-  return code !== undefined && Object.hasOwn(FAILURES, code)
+  return code !== undefined && Object.hasOwn(ERRORS, code)
     ? new StoreError(code as ErrorCode, { message: match![2]! })
     : new StoreError("CONNECTION_LOST", { message: reason });
 }

@@ -9,8 +9,8 @@ export interface HttpCall {
   onData: (bytes: Uint8Array) => void;
   /** The response is complete. `fields` has its headers and trailers. */
   onEnd: (status: number, fields: Headers) => void;
-  /** The response was aborted. `isTaken` is false if the server certainly did not process the request. */
-  onAbort: (reason: string, isTaken: boolean) => void;
+  /** The response was aborted. `mayBeProcessed` is false if the server certainly did not process the request. */
+  onAbort: (reason: string, mayBeProcessed: boolean) => void;
   write(bytes: Uint8Array): void;
   /** Ends the request. The response may still be arriving. */
   end(bytes?: Uint8Array): void;
@@ -20,7 +20,7 @@ export interface HttpCall {
   resume(): void;
 }
 
-export interface HttpCaller {
+export interface HttpClient {
   /** The server's address, for errors. */
   readonly remote: string;
   request(path: string, headers: Headers): HttpCall;

@@ -51,7 +51,7 @@ export interface HttpExchange {
   /** Bytes written and not yet sent. */
   readonly bufferedBytes: number;
   /** If the next `write` has more bytes than this, the connection is closed, with all its other exchanges. */
-  readonly roomBytes: number;
+  readonly capacityBytes: number;
   /** Call this once, before the first `write`. */
   respond(status: number, headers: Headers): void;
   /** The bytes must not change afterwards. */
@@ -62,7 +62,7 @@ export interface HttpExchange {
   abort(): void;
 }
 
-export interface HttpAnswer {
+export interface HttpResponse {
   readonly status: number;
   readonly contentType: string;
   readonly body: string;
@@ -74,10 +74,10 @@ const encoder = new TextEncoder();
  * Sends a short response. Over HTTP/1.1 the connection then closes, because callers such as monitoring poll only about
  * once a minute.
  */
-export function sendAnswer(exchange: HttpExchange, answer: HttpAnswer, headers: Headers = {}): void {
-  const body = encoder.encode(answer.body);
-  exchange.respond(answer.status, {
-    "content-type": answer.contentType,
+export function sendResponse(exchange: HttpExchange, response: HttpResponse, headers: Headers = {}): void {
+  const body = encoder.encode(response.body);
+  exchange.respond(response.status, {
+    "content-type": response.contentType,
     "content-length": String(body.length),
     "x-content-type-options": "nosniff",
     connection: "close",
@@ -91,20 +91,20 @@ export function sendAnswer(exchange: HttpExchange, answer: HttpAnswer, headers: 
  * Responds to GET and HEAD with the result of `read`, and rejects other methods. If `read` rejects, the response is 500
  * without details.
  */
-export function serveReads(exchange: HttpExchange, read: (path: string) => Promise<HttpAnswer>): void {
+export function serveReads(exchange: HttpExchange, read: (path: string) => Promise<HttpResponse>): void {
   const { method, path } = exchange.request;
   if (method !== "GET" && method !== "HEAD") {
-    sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
+    sendResponse(exchange, textResponse(405, "method not allowed\n"), { allow: "GET, HEAD" });
     return;
   }
   // Drop the body. Otherwise it would accumulate in memory, uncharged, until the response is ready.
   exchange.onData = ({ length }) => exchange.consumed(length);
   read(path).then(
-    (answer) => sendAnswer(exchange, answer),
-    () => sendAnswer(exchange, textAnswer(500, "internal error\n")),
+    (response) => sendResponse(exchange, response),
+    () => sendResponse(exchange, textResponse(500, "internal error\n")),
   );
 }
 
-export function textAnswer(status: number, body: string): HttpAnswer {
+export function textResponse(status: number, body: string): HttpResponse {
   return { status, contentType: "text/plain; charset=utf-8", body };
 }

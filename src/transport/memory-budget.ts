@@ -99,7 +99,7 @@ export class MemoryBudget {
   }
 
   /** Whether reads in progress may grow. */
-  get hasRoomForReads(): boolean {
+  get hasCapacityForReads(): boolean {
     const { all, readBytes } = this.#pools;
     return readBytes <= all.limit * READ_SHARE && this.bytes <= all.limit * ADMITTED_SHARE;
   }
@@ -111,7 +111,7 @@ export class MemoryAccount {
   readonly #onEvicted: () => void;
   #bufferedBytes = 0;
   #heldBytes = 0;
-  #hasLogin = false;
+  #hasAuthenticated = false;
   #isClosed = false;
   #origin: Origin | undefined;
 
@@ -131,7 +131,7 @@ export class MemoryAccount {
 
   /** Authentication is enabled, and this connection has not authenticated yet. */
   get isUnauthenticated(): boolean {
-    return !this.#hasLogin && this.#pools.isAuthEnabled();
+    return !this.#hasAuthenticated && this.#pools.isAuthEnabled();
   }
 
   /** The memory overhead of a chunk that is queued for sending. An attacker can make each chunk retain a whole slab. */
@@ -141,8 +141,8 @@ export class MemoryAccount {
 
   /** Marks this connection as authenticated. */
   authenticate(): void {
-    if (this.#hasLogin || this.#isClosed) return;
-    this.#hasLogin = true;
+    if (this.#hasAuthenticated || this.#isClosed) return;
+    this.#hasAuthenticated = true;
     const { unauthenticated } = this.#pools;
     unauthenticated.open.delete(this);
     unauthenticated.openBytes -= this.bytes;
@@ -158,7 +158,7 @@ export class MemoryAccount {
   }
 
   /** Whether to accept a request, or the response to a read, of this size. */
-  hasRoom(bytes: number): boolean {
+  hasCapacity(bytes: number): boolean {
     const { all, unauthenticated, readBytes } = this.#pools;
     if (this.#isClosed || !all.admits(this.bytes, bytes, readBytes)) return false;
     if (!this.isUnauthenticated) return true;
@@ -186,7 +186,7 @@ export class MemoryAccount {
     if (this.#isClosed) return;
     this.#isClosed = true;
     const { all, unauthenticated } = this.#pools;
-    for (const pool of this.#hasLogin ? [all] : [all, unauthenticated]) {
+    for (const pool of this.#hasAuthenticated ? [all] : [all, unauthenticated]) {
       pool.open.delete(this);
       pool.openBytes -= this.bytes;
       pool.closedBytes += this.#heldBytes;
@@ -204,11 +204,11 @@ export class MemoryAccount {
     const { all, unauthenticated } = this.#pools;
     if (this.#isClosed) {
       all.closedBytes += bytes;
-      if (!this.#hasLogin) unauthenticated.closedBytes += bytes;
+      if (!this.#hasAuthenticated) unauthenticated.closedBytes += bytes;
       return;
     }
     all.openBytes += bytes;
-    if (!this.#hasLogin) unauthenticated.openBytes += bytes;
+    if (!this.#hasAuthenticated) unauthenticated.openBytes += bytes;
     if (bytes <= 0) return;
     if (this.isUnauthenticated) unauthenticated.enforce();
     all.enforce();

@@ -56,13 +56,13 @@ export class MemoryNetwork {
   /** Directions in which frames wait for a partition to heal. */
   readonly #held = new Set<Direction>();
   readonly #crashes = new Map<string, number>();
-  readonly #inside: Inside;
+  readonly #context: NetworkContext;
   #nextPort = FIRST_PORT;
 
   constructor(options: MemoryNetworkOptions) {
     const { clock, random, latencyMs: [least, most] = [0.2, 2] } = options;
     this.#clock = clock;
-    this.#inside = {
+    this.#context = {
       clock,
       backlogBytes: options.backlogBytes ?? BACKLOG_BYTES_MAX,
       link: (from, to) => this.#links.get(`${from}\n${to}`) ?? HEALTHY,
@@ -171,7 +171,7 @@ export class MemoryNetwork {
       const { host, port } = parseAddress(url);
       const key = `${host}:${port}`;
       const to = this.#listening.get(key)?.host ?? host;
-      const inside = this.#inside;
+      const context = this.#context;
       const crashes = this.#crashes.get(from);
       let here: ConnectionEnd | undefined;
       const fail = (why: string): void =>
@@ -180,23 +180,23 @@ export class MemoryNetwork {
         here?.close("the dialling side gave up");
         fail(`no answer within ${options.timeoutMs} ms`);
       });
-      const lost = (a: string, b: string): boolean => inside.link(a, b).cut || inside.chance(inside.link(a, b).loss);
+      const lost = (a: string, b: string): boolean => context.link(a, b).cut || context.chance(context.link(a, b).loss);
       if (lost(from, to)) return;
-      this.#clock.after(inside.latency(inside.link(from, to)), () => {
+      this.#clock.after(context.latency(context.link(from, to)), () => {
         // The process that dialled has died since.
         if (this.#crashes.get(from) !== crashes) return;
         const listening = this.#listening.get(key);
         if (listening === undefined) {
           if (lost(to, from)) return;
-          this.#clock.after(inside.latency(inside.link(to, from)), () => {
+          this.#clock.after(context.latency(context.link(to, from)), () => {
             timer.cancel();
             fail("connection refused");
           });
           return;
         }
-        const opened = new ConnectionEnd(inside, from, url, options.maxFrameBytes, () => {});
+        const opened = new ConnectionEnd(context, from, url, options.maxFrameBytes, () => {});
         here = opened;
-        const there = new ConnectionEnd(inside, listening.host, from, listening.options.maxFrameBytes, () => {
+        const there = new ConnectionEnd(context, listening.host, from, listening.options.maxFrameBytes, () => {
           listening.accepted.delete(there);
         });
         opened.connect(there);
@@ -212,7 +212,7 @@ export class MemoryNetwork {
   }
 }
 
-interface Inside {
+interface NetworkContext {
   readonly clock: Clock;
   readonly backlogBytes: number;
   link(from: string, to: string): Readonly<LinkFaults>;
@@ -227,7 +227,7 @@ interface Inside {
 class Direction {
   readonly from: string;
   readonly to: string;
-  readonly #net: Inside;
+  readonly #net: NetworkContext;
   readonly #target: ConnectionEnd;
   readonly #queue: InTransit[] = [];
   #lastAt = 0;
@@ -235,7 +235,7 @@ class Direction {
   #owed = 0;
   waitingBytes = 0;
 
-  constructor(net: Inside, from: string, target: ConnectionEnd) {
+  constructor(net: NetworkContext, from: string, target: ConnectionEnd) {
     this.#net = net;
     this.from = from;
     this.to = target.host;
@@ -292,7 +292,7 @@ class Direction {
 class ConnectionEnd implements Connection {
   readonly host: string;
   readonly remote: string;
-  readonly #net: Inside;
+  readonly #net: NetworkContext;
   readonly #maxFrameBytes: number;
   readonly #onEnd: () => void;
   #out: Direction | undefined;
@@ -302,7 +302,7 @@ class ConnectionEnd implements Connection {
   onFrame: (frame: Uint8Array) => void = () => {};
   onClose: (reason: string) => void = () => {};
 
-  constructor(net: Inside, host: string, remote: string, maxFrameBytes: number, onEnd: () => void) {
+  constructor(net: NetworkContext, host: string, remote: string, maxFrameBytes: number, onEnd: () => void) {
     this.#net = net;
     this.host = host;
     this.remote = remote;

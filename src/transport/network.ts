@@ -30,7 +30,7 @@ export interface Connection {
   /** The other side's `onClose` gets the reason, truncated to 120 bytes. */
   close(reason: string): void;
   /**
-   * Marks the other side as trusted, after its handshake: the listener's `untrustedBytes` and `maxStrangers` no longer
+   * Marks the other side as trusted, after its handshake: the listener's `untrustedBytes` and `maxUntrusted` no longer
    * apply.
    */
   trust?(): void;
@@ -47,7 +47,7 @@ export interface Connection {
  * Detects whether bytes are still arriving. A frame of many megabytes takes a while. The other side can send nothing
  * else in the meantime, but must not count as silent.
  */
-export class Arriving {
+export class ReceiveProgress {
   readonly #connection: Connection;
   #received: number | undefined;
 
@@ -90,12 +90,12 @@ export interface ListenOptions {
    * Reserves this many file descriptors for the process. If only these are left, new connections are rejected with
    * `TOO_MANY_CONNECTIONS`. Default 0.
    */
-  readonly sparesDescriptors?: number;
+  readonly reservedFds?: number;
   /**
    * The maximum number of sockets that have no request in flight and for which `Connection.trust()` was not called. If
    * there are more, one is closed: see `AddressQueue`. Default: no limit.
    */
-  readonly maxStrangers?: number;
+  readonly maxUntrusted?: number;
   /** The memory budget for all connections. It also knows which of them are unauthenticated. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
   /** The maximum number of sockets. Further ones get `TOO_MANY_CONNECTIONS`. Default 10,000. */
@@ -115,7 +115,7 @@ export interface ListenOptions {
    * Checks requests for the member's web UI, which has its own rules for origins and host names. Returns `true` if the
    * request is allowed, the reason as text if it is rejected, and `undefined` if it is not for the UI.
    */
-  readonly judgePage?: ((request: BrowserRequest) => string | true | undefined) | undefined;
+  readonly checkUiRequest?: ((request: BrowserRequest) => string | true | undefined) | undefined;
   readonly onConnection: (connection: Connection) => void;
   /**
    * Receives every HTTP request that is not a WebSocket upgrade. Requests from foreign origins, or for foreign host

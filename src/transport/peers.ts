@@ -7,10 +7,10 @@ import { ByteReader, type PendingBytes } from "../base/binary.ts";
 import { EMPTY, get32, viewOf, writeCounter } from "../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId, memberId } from "../base/ids.ts";
-import { type Clock, patience, type Timer } from "../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
-import { Arrivals } from "./dedup-window.ts";
+import { DedupWindow } from "./dedup-window.ts";
 import { decodeFrame, encodeFrame, MESSAGE_OVERHEAD } from "./frame.ts";
 import {
   HANDSHAKE_BYTES_MAX,
@@ -21,8 +21,8 @@ import {
   type PeerIdentity,
   type Purpose,
 } from "./handshake.ts";
-import { Arriving, type Connection, type Listener, type Network } from "./network.ts";
-import { RefusalLog } from "./rejection-log.ts";
+import { type Connection, type Listener, type Network, ReceiveProgress } from "./network.ts";
+import { RejectionLog } from "./rejection-log.ts";
 
 export interface PeerMeshOptions {
   readonly network: Network;
@@ -67,12 +67,12 @@ export interface PeerMeshOptions {
    * Called when a connection attempt has failed with a permanent error. For example, the member at `url` has rejected
    * this one.
    */
-  readonly onRefused?: (url: string, error: StoreError) => void;
+  readonly onRejected?: (url: string, error: StoreError) => void;
   /**
-   * Another member has called `PeerMesh.ask`, and has proved that it knows the secret. If absent, the connection is
+   * Another member has called `PeerMesh.openQuery`, and has proved that it knows the secret. If absent, the connection is
    * rejected.
    */
-  readonly onQuestion?: (connection: Connection) => void;
+  readonly onQuery?: (connection: Connection) => void;
 }
 
 /**
@@ -85,18 +85,18 @@ const BULK_BYTES_MAX = 8 << 20;
  */
 const CONTROL_BYTES_MAX = 12 << 20;
 /**
- * Exponential backoff between connection attempts, from `RETRY_LEAST_MS` up to `RETRY_MOST_MS`. It stays short: if the
+ * Exponential backoff between connection attempts, from `BACKOFF_MIN_MS` up to `BACKOFF_MAX_MS`. It stays short: if the
  * third member fails, the other two cannot elect a leader without a connection.
  *
- * After a rejection it may grow to `REFUSED_MOST_MS`.
+ * After a rejection it may grow to `REJECTED_BACKOFF_MAX_MS`.
  */
-const RETRY_LEAST_MS = 50;
-const RETRY_MOST_MS = 250;
-const REFUSED_MOST_MS = 1_000;
+const BACKOFF_MIN_MS = 50;
+const BACKOFF_MAX_MS = 250;
+const REJECTED_BACKOFF_MAX_MS = 1_000;
 /** Transient failures. */
-const TEMPORARY: ReadonlySet<string> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "TOO_MANY_CONNECTIONS"]);
-/** After a connection that lasted this long, the backoff resets to `RETRY_LEAST_MS`. */
-const LIVED_MS = 2_000;
+const TRANSIENT: ReadonlySet<string> = new Set(["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "TOO_MANY_CONNECTIONS"]);
+/** After a connection that lasted this long, the backoff resets to `BACKOFF_MIN_MS`. */
+const BACKOFF_RESET_MS = 2_000;
 /**
  * The member with the smaller id should dial. If it has not done so for about this long, it may not know the address,
  * and the other member dials.
@@ -106,20 +106,20 @@ const OVERDUE_MS = 3_000;
  * The same wait for a peer to which this member has had no connection since its start. It is shorter, because a
  * restarted member should soon reach all others.
  */
-const GREET_MS = 100;
-const DIAL_MS = 2_000;
+const FIRST_DIAL_DELAY_MS = 100;
+const DIAL_TIMEOUT_MS = 2_000;
 const PING_MS = 1_000;
 const HANDSHAKE_MS = 5_000;
-const SILENT_BEATS = 3;
-const SOON_MS = 60_000;
+const SILENT_TICKS = 3;
+const STALL_WINDOW_MS = 60_000;
 /**
  * The maximum number of incoming connections without proof of the secret. If one more arrives, the oldest is rejected.
  */
 const HALF_OPEN_MAX = 32;
 /** The file descriptors that peer connections leave free, because the member needs them for its own files. */
-const NOT_FOR_PEERS = 24;
-/** A placeholder for the other member's id in `ask`, because the caller does not know the real id. */
-const NOBODY = memberId(1);
+const RESERVED_FDS = 24;
+/** A placeholder for the other member's id in `openQuery`, because the caller does not know the real id. */
+const UNKNOWN_MEMBER = memberId(1);
 
 /**
  * The target size of a frame. A peer sees a frame only when all of it has arrived. On a slow connection, a follower
@@ -127,7 +127,7 @@ const NOBODY = memberId(1);
  */
 const FRAME_BYTES = 1 << 20;
 /** The maximum size of the buffer that is kept for the next frame to a peer. */
-const ROOM_BYTES = 4 << 20;
+const FRAME_BUFFER_BYTES_MAX = 4 << 20;
 
 const PING = 1;
 const PONG = 2;
@@ -153,7 +153,7 @@ interface Link {
   /** The sequence number of the next frame. Always the first message in `control`. */
   readonly number: Uint8Array;
   sent: number;
-  readonly received: Arrivals;
+  readonly received: DedupWindow;
   readonly control: (Uint8Array | PendingBytes)[];
   readonly bulk: (Uint8Array | PendingBytes)[];
   /** Bytes in `control` and `bulk` with their framing, without `number`. */
@@ -161,9 +161,9 @@ interface Link {
   /**
    * A reusable buffer for the next frame. With large values, allocating one per frame would cost more than filling it.
    */
-  room: Uint8Array;
-  silentBeats: number;
-  readonly incomingBytes: Arriving;
+  frameBuffer: Uint8Array;
+  silentTicks: number;
+  readonly incomingBytes: ReceiveProgress;
 }
 
 /** The traffic with one peer since the start of this member, without snapshots. */
@@ -172,8 +172,8 @@ export interface PeerTraffic {
   sentBytes: number;
   receivedBytes: number;
   sendFailures: number;
-  /** How many connections in a row have stalled within `SOON_MS` of opening. */
-  silences: number;
+  /** How many connections in a row have stalled within `STALL_WINDOW_MS` of opening. */
+  stalls: number;
 }
 
 interface KnownPeer extends PeerTraffic {
@@ -183,11 +183,11 @@ interface KnownPeer extends PeerTraffic {
   link: Link | undefined;
   dialling: boolean;
   /** Receives the stream that this member has requested the peer to open. */
-  onAskedStream: ((connection: Connection) => void) | undefined;
+  onRequestedStream: ((connection: Connection) => void) | undefined;
   timer: Timer | undefined;
   failures: number;
-  /** The last attempt failed with an error that is not in `TEMPORARY`. */
-  refused: boolean;
+  /** The last attempt failed with an error that is not in `TRANSIENT`. */
+  wasRejected: boolean;
   lastFailure: string;
 }
 
@@ -198,30 +198,30 @@ export class PeerMesh {
   #waiting: KnownPeer[] = [];
   readonly #handshakes = new Set<Handshake>();
   /** Incoming connections that have not proved that they know the secret, oldest first. */
-  readonly #strangers = new Set<Handshake>();
+  readonly #unauthenticated = new Set<Handshake>();
   #listener: Listener | undefined;
-  #beat: Timer | undefined;
+  #ticker: Timer | undefined;
   #closed: Promise<void> | undefined;
-  readonly #refusals: RefusalLog;
+  readonly #rejections: RejectionLog;
 
   /** Throws `BAD_CONFIG` for an empty secret, which would look like protection and give none. */
   constructor(options: PeerMeshOptions) {
     if (options.secret === "") throw badConfig("the cluster secret is empty");
     this.#o = options;
-    this.#refusals = new RefusalLog(options.log, options.clock);
+    this.#rejections = new RejectionLog(options.log, options.clock);
   }
 
   /** Returns the address with the real port. */
   async listen(): Promise<string> {
     const { network, listenUrl: url, maxFrameBytes, allowedOrigins } = this.#o;
     if (url === undefined) throw badConfig("no peer address to listen on");
-    this.#startBeat();
+    this.#startTicker();
     const listener = await network.listen({
       url,
       maxFrameBytes,
       untrustedBytes: HANDSHAKE_BYTES_MAX,
-      sparesDescriptors: NOT_FOR_PEERS,
-      maxStrangers: HALF_OPEN_MAX,
+      reservedFds: RESERVED_FDS,
+      maxUntrusted: HALF_OPEN_MAX,
       allowedOrigins,
       isForPeers: true,
       http2: false,
@@ -238,7 +238,7 @@ export class PeerMesh {
   /** Sets the members to connect to. Disconnects those that are no longer in the list. */
   setPeers(peers: readonly { readonly id: MemberId; readonly urls: readonly string[] }[]): void {
     if (this.#closed !== undefined) return;
-    this.#startBeat();
+    this.#startTicker();
     const listed = new Set(peers.map(({ id }) => id));
     for (const peer of [...this.#peers.values()]) {
       if (listed.has(peer.id)) continue;
@@ -251,22 +251,22 @@ export class PeerMesh {
     for (const { id, urls } of peers) {
       if (id === this.#o.self.id) continue;
       let peer = this.#peers.get(id);
-      let overdueMs = GREET_MS;
+      let overdueMs = FIRST_DIAL_DELAY_MS;
       if (peer === undefined) {
         peer = {
           id,
           sentBytes: 0,
           receivedBytes: 0,
           sendFailures: 0,
-          silences: 0,
+          stalls: 0,
           urls,
           nextUrl: 0,
           link: undefined,
           dialling: false,
-          onAskedStream: undefined,
+          onRequestedStream: undefined,
           timer: undefined,
           failures: 0,
-          refused: false,
+          wasRejected: false,
           lastFailure: "",
         };
         this.#peers.set(id, peer);
@@ -278,7 +278,7 @@ export class PeerMesh {
         peer.failures = 0;
         overdueMs = OVERDUE_MS;
       }
-      this.#plan(peer, this.#o.self.id < id ? 0 : overdueMs);
+      this.#scheduleDial(peer, this.#o.self.id < id ? 0 : overdueMs);
     }
   }
 
@@ -354,12 +354,12 @@ export class PeerMesh {
     if (link === undefined) throw failure;
     // The peer has connected to this member, but cannot be reached itself. For example, it is behind NAT.
     return new Promise((resolve, reject) => {
-      const timer = patience(this.#o.clock, HANDSHAKE_MS, () => {
-        peer.onAskedStream = undefined;
+      const timer = pauseAwareTimeout(this.#o.clock, HANDSHAKE_MS, () => {
+        peer.onRequestedStream = undefined;
         reject(failure);
       });
-      peer.onAskedStream = (connection) => {
-        peer.onAskedStream = undefined;
+      peer.onRequestedStream = (connection) => {
+        peer.onRequestedStream = undefined;
         timer.cancel();
         resolve(connection);
       };
@@ -367,13 +367,13 @@ export class PeerMesh {
     });
   }
 
-  #takeAskedStream(from: MemberId, connection: Connection): void {
-    const take = this.#peers.get(from)?.onAskedStream;
+  #takeRequestedStream(from: MemberId, connection: Connection): void {
+    const take = this.#peers.get(from)?.onRequestedStream;
     if (take === undefined) release(connection, "CANCELLED: nobody waits for this stream any more");
     else take(connection);
   }
 
-  #openAskedStream({ id, urls, nextUrl }: KnownPeer): void {
+  #openRequestedStream({ id, urls, nextUrl }: KnownPeer): void {
     const take = (_proven: Peer, connection: Connection): void => this.#takeStream(id, connection);
     // If this fails, the peer retries.
     if (urls[nextUrl] !== undefined) this.#connect(id, urls[nextUrl], "asked stream", take, () => {});
@@ -383,14 +383,14 @@ export class PeerMesh {
    * Opens a one-off query to the member at this address, whichever it is. A new member uses this before it knows its
    * own id and the cluster id. Set the connection's handlers immediately. Rejects as `openStream` does.
    */
-  ask(url: string): Promise<Connection> {
+  openQuery(url: string): Promise<Connection> {
     return new Promise((resolve, reject) =>
-      this.#connect(NOBODY, url, "question", (_proven, connection) => resolve(connection), reject),
+      this.#connect(UNKNOWN_MEMBER, url, "question", (_proven, connection) => resolve(connection), reject),
     );
   }
 
   /**
-   * Does not close the connections that `openStream` or `ask` returned. After this, only `onRefused` may still be
+   * Does not close the connections that `openStream` or `openQuery` returned. After this, only `onRejected` may still be
    * called.
    */
   close(): Promise<void> {
@@ -399,10 +399,10 @@ export class PeerMesh {
   }
 
   async #close(): Promise<void> {
-    this.#beat?.cancel();
+    this.#ticker?.cancel();
     // First abort the handshakes, because each failure sets a retry timer. Then cancel the timers.
     for (const handshake of [...this.#handshakes]) {
-      handshake.refuse(new StoreError("STOPPED", { message: "this member closes" }));
+      handshake.reject(new StoreError("STOPPED", { message: "this member closes" }));
     }
     for (const peer of this.#peers.values()) {
       peer.timer?.cancel();
@@ -415,7 +415,7 @@ export class PeerMesh {
   }
 
   /** Schedules the next dial, and replaces an earlier schedule. */
-  #plan(peer: KnownPeer, inMs: number): void {
+  #scheduleDial(peer: KnownPeer, inMs: number): void {
     if (peer.dialling || peer.link !== undefined) return;
     peer.timer?.cancel();
     peer.timer = this.#o.clock.after(inMs, () => {
@@ -424,13 +424,16 @@ export class PeerMesh {
     });
   }
 
-  #planNext(peer: KnownPeer): void {
+  #scheduleRetry(peer: KnownPeer): void {
     if (this.#closed !== undefined || this.#peers.get(peer.id) !== peer) return;
     const { random, self } = this.#o;
-    const most = Math.min(peer.refused ? REFUSED_MOST_MS : RETRY_MOST_MS, RETRY_LEAST_MS * 2 ** peer.failures);
+    const most = Math.min(
+      peer.wasRejected ? REJECTED_BACKOFF_MAX_MS : BACKOFF_MAX_MS,
+      BACKOFF_MIN_MS * 2 ** peer.failures,
+    );
     const wait = self.id < peer.id ? most : OVERDUE_MS;
     // Both sides lose a connection at the same time. They must not dial at the same time too, so add jitter.
-    this.#plan(peer, wait * (0.5 + random.next() / 2));
+    this.#scheduleDial(peer, wait * (0.5 + random.next() / 2));
   }
 
   #dial(peer: KnownPeer): void {
@@ -451,11 +454,11 @@ export class PeerMesh {
       (error) => {
         peer.dialling = false;
         peer.failures += 1;
-        peer.refused = !TEMPORARY.has(error.code);
-        if (peer.refused) this.#o.onRefused?.(url, error);
+        peer.wasRejected = !TRANSIENT.has(error.code);
+        if (peer.wasRejected) this.#o.onRejected?.(url, error);
         peer.nextUrl = peer.urls.length === 0 ? 0 : (peer.nextUrl + 1) % peer.urls.length;
         this.#logFailure(peer, url, error);
-        this.#planNext(peer);
+        this.#scheduleRetry(peer);
       },
     );
   }
@@ -469,7 +472,7 @@ export class PeerMesh {
     failed: (error: StoreError) => void,
   ): void {
     const { network, maxFrameBytes } = this.#o;
-    network.dial(url, { maxFrameBytes, timeoutMs: DIAL_MS }).then(
+    network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS }).then(
       (connection) => {
         if (this.#closed !== undefined) {
           connection.close("STOPPED: this member closes");
@@ -489,7 +492,7 @@ export class PeerMesh {
             failed(error);
           },
         };
-        const options = this.#handshakeOptions((proven) => this.#refusalOf(proven, this.#o.self.id < proven.id));
+        const options = this.#handshakeOptions((proven) => this.#rejectionOf(proven, this.#o.self.id < proven.id));
         const handshake = new Handshake(connection, options, events, { target, purpose });
         this.#handshakes.add(handshake);
       },
@@ -504,35 +507,35 @@ export class PeerMesh {
     }
     const end = (): void => {
       this.#handshakes.delete(handshake);
-      this.#strangers.delete(handshake);
+      this.#unauthenticated.delete(handshake);
     };
     const options = this.#handshakeOptions((proven) => {
-      this.#strangers.delete(handshake);
+      this.#unauthenticated.delete(handshake);
       if (proven.purpose === "messages" && !this.#peers.has(proven.id)) this.#o.onUnknown?.(proven);
-      return this.#refusalOf(proven, proven.id < this.#o.self.id);
+      return this.#rejectionOf(proven, proven.id < this.#o.self.id);
     });
     const events = {
       onDone: (proven: Peer) => {
         end();
         if (proven.purpose === "messages") this.#install(proven, connection, proven.id < this.#o.self.id);
         else if (proven.purpose === "stream") this.#takeStream(proven.id, connection);
-        else if (proven.purpose === "asked stream") this.#takeAskedStream(proven.id, connection);
-        else if (this.#o.onQuestion !== undefined) this.#o.onQuestion(connection);
+        else if (proven.purpose === "asked stream") this.#takeRequestedStream(proven.id, connection);
+        else if (this.#o.onQuery !== undefined) this.#o.onQuery(connection);
         else release(connection, "UNAVAILABLE: this member is itself waiting for the others");
       },
       onFailed: (error: StoreError, by: string) => {
         end();
         // Members that are starting often dial each other at once. One of the two connections is then rejected, which
         // needs no warning.
-        if (!(error.code in UNREACHED)) this.#refusals.note(connection.remote, error, by);
+        if (!(error.code in EXPECTED_ERRORS)) this.#rejections.record(connection.remote, error, by);
       },
     };
     const handshake = new Handshake(connection, options, events, undefined);
     this.#handshakes.add(handshake);
-    this.#strangers.add(handshake);
-    if (this.#strangers.size <= HALF_OPEN_MAX) return;
-    for (const oldest of this.#strangers) {
-      oldest.refuse(new StoreError("TOO_MANY_REQUESTS", { message: "too many handshakes at once" }));
+    this.#unauthenticated.add(handshake);
+    if (this.#unauthenticated.size <= HALF_OPEN_MAX) return;
+    for (const oldest of this.#unauthenticated) {
+      oldest.reject(new StoreError("TOO_MANY_REQUESTS", { message: "too many handshakes at once" }));
       break;
     }
   }
@@ -548,7 +551,7 @@ export class PeerMesh {
    * If the peer has restarted, the connection of its newer incarnation wins. Otherwise the connection that the member
    * with the smaller id has dialled wins. If it dialled both or neither, the newer one wins.
    */
-  #refusalOf(proven: Peer, regular: boolean): StoreError | undefined {
+  #rejectionOf(proven: Peer, regular: boolean): StoreError | undefined {
     if (proven.purpose === "question") return undefined;
     const peer = this.#peers.get(proven.id);
     if (peer === undefined) {
@@ -583,11 +586,11 @@ export class PeerMesh {
   }
 
   #install(proven: Peer, connection: Connection, regular: boolean): void {
-    const refusal = this.#refusalOf(proven, regular);
+    const rejection = this.#rejectionOf(proven, regular);
     const peer = this.#peers.get(proven.id);
-    if (refusal !== undefined || peer === undefined || this.#closed !== undefined) {
-      release(connection, `${refusal?.code ?? "STOPPED"}: ${refusal?.message ?? "this member closes"}`);
-      if (peer !== undefined) this.#planNext(peer);
+    if (rejection !== undefined || peer === undefined || this.#closed !== undefined) {
+      release(connection, `${rejection?.code ?? "STOPPED"}: ${rejection?.message ?? "this member closes"}`);
+      if (peer !== undefined) this.#scheduleRetry(peer);
       return;
     }
     this.#drop(peer, "replaced by a newer connection");
@@ -602,13 +605,13 @@ export class PeerMesh {
       since: this.#o.clock.now(),
       number,
       sent: 0,
-      received: new Arrivals(),
+      received: new DedupWindow(),
       control: [number],
       bulk: [],
       queuedBytes: 0,
-      room: EMPTY,
-      silentBeats: 0,
-      incomingBytes: new Arriving(connection),
+      frameBuffer: EMPTY,
+      silentTicks: 0,
+      incomingBytes: new ReceiveProgress(connection),
     };
     peer.link = link;
     connection.onFrame = this.#receiver(peer, link);
@@ -629,7 +632,7 @@ export class PeerMesh {
     return (frame) => {
       if (peer.link !== link) return;
       peer.receivedBytes += frame.length;
-      link.silentBeats = 0;
+      link.silentTicks = 0;
       try {
         const first = get32(frame, 0);
         if (frame.length === PING_BYTES && first === 0) {
@@ -656,7 +659,7 @@ export class PeerMesh {
     const at = view.getFloat64(MESSAGE_OVERHEAD + 1);
     const now = this.#o.clock.now();
     if (kind === PING) link.connection.send(pingFrame(PONG, at));
-    else if (kind === OPEN_STREAM) this.#openAskedStream(peer);
+    else if (kind === OPEN_STREAM) this.#openRequestedStream(peer);
     else if (kind !== PONG) throw new RangeError(`unknown frame of kind ${kind}`);
     // Only a pong for a ping of this connection counts.
     else if (at >= link.since && at <= now) this.#o.onRoundTrip(peer.id, now - at);
@@ -687,23 +690,23 @@ export class PeerMesh {
     link.queuedBytes = 0;
   }
 
-  #startBeat(): void {
+  #startTicker(): void {
     if (this.#closed !== undefined) return;
     const { clock, pingMs = PING_MS } = this.#o;
-    this.#beat ??= clock.every(pingMs, () => this.#onBeat(pingMs));
+    this.#ticker ??= clock.every(pingMs, () => this.#onTick(pingMs));
   }
 
   /** Counts ticks instead of time. Otherwise all peers would seem silent after a pause of this process. */
-  #onBeat(pingMs: number): void {
+  #onTick(pingMs: number): void {
     const now = this.#o.clock.now();
     for (const peer of [...this.#peers.values()]) {
       const { link } = peer;
       if (link === undefined) continue;
-      link.silentBeats = link.incomingBytes.hasNewBytes ? 1 : link.silentBeats + 1;
-      if (now - link.since > SOON_MS) peer.silences = 0;
-      if (link.silentBeats >= SILENT_BEATS) {
-        peer.silences += 1;
-        this.#drop(peer, `no word for ${SILENT_BEATS * pingMs} ms`);
+      link.silentTicks = link.incomingBytes.hasNewBytes ? 1 : link.silentTicks + 1;
+      if (now - link.since > STALL_WINDOW_MS) peer.stalls = 0;
+      if (link.silentTicks >= SILENT_TICKS) {
+        peer.stalls += 1;
+        this.#drop(peer, `no word for ${SILENT_TICKS * pingMs} ms`);
       } else link.connection.send(pingFrame(PING, now));
     }
   }
@@ -718,16 +721,16 @@ export class PeerMesh {
   #lost(peer: KnownPeer, link: Link, reason: string): void {
     if (peer.link !== link) return;
     peer.link = undefined;
-    peer.failures = this.#o.clock.now() - link.since >= LIVED_MS ? 0 : peer.failures + 1;
+    peer.failures = this.#o.clock.now() - link.since >= BACKOFF_RESET_MS ? 0 : peer.failures + 1;
     this.#o.onDown(peer.id, reason);
-    this.#planNext(peer);
+    this.#scheduleRetry(peer);
   }
 
   #logFailure(peer: KnownPeer, url: string, error: StoreError): void {
-    const { log, onRefused } = this.#o;
-    // `MEMBER_REMOVED` is expected if this member was removed and added again, and still uses its old id. `onRefused`
+    const { log, onRejected } = this.#o;
+    // `MEMBER_REMOVED` is expected if this member was removed and added again, and still uses its old id. `onRejected`
     // then requests the new id from the cluster.
-    const isExpected = error.code in UNREACHED || (error.code === "MEMBER_REMOVED" && onRefused !== undefined);
+    const isExpected = error.code in EXPECTED_ERRORS || (error.code === "MEMBER_REMOVED" && onRejected !== undefined);
     const fields = { peer: formatId(peer.id), url, code: error.code, reason: error.message };
     const text = `${error.code} ${error.message}`;
     if (text === peer.lastFailure) log.debug(fields, "still not connected to a peer");
@@ -738,7 +741,7 @@ export class PeerMesh {
 }
 
 /** Errors that need no warning, because members come and go. */
-const UNREACHED: Readonly<Record<string, true>> = { UNAVAILABLE: true, CONNECTION_LOST: true, STOPPED: true };
+const EXPECTED_ERRORS: Readonly<Record<string, true>> = { UNAVAILABLE: true, CONNECTION_LOST: true, STOPPED: true };
 
 /** Closes the connection, and ignores all its later callbacks. */
 function release(connection: Connection, reason: string): void {
@@ -751,8 +754,8 @@ function sendNumbered(link: Link, messages: readonly (Uint8Array | PendingBytes)
   link.sent += 1;
   writeCounter(link.number, 0, link.sent);
   const isFree = link.connection.bufferedBytes === 0;
-  const frame = encodeFrame(messages, isFree ? link.room : EMPTY);
-  if (frame.length > link.room.length && frame.length <= ROOM_BYTES) link.room = frame;
+  const frame = encodeFrame(messages, isFree ? link.frameBuffer : EMPTY);
+  if (frame.length > link.frameBuffer.length && frame.length <= FRAME_BUFFER_BYTES_MAX) link.frameBuffer = frame;
   link.connection.send(frame);
 }
 

@@ -4,7 +4,7 @@
  * on it.
  */
 import { onceAborted } from "../base/abort.ts";
-import { type ErrorCode, outcomeWithoutAnswer, StoreError, type StoreErrorOptions } from "../base/errors.ts";
+import { type ErrorCode, outcomeWithoutResponse, StoreError, type StoreErrorOptions } from "../base/errors.ts";
 import { NumberMap } from "../base/number-map.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { CallOptions } from "../protocol/channel.ts";
@@ -12,7 +12,7 @@ import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
 
-export interface WaitingCall<More> {
+export interface PendingCall<More> {
   readonly number: number;
   readonly options: CallOptions;
   readonly changesNothing: boolean;
@@ -26,10 +26,10 @@ export interface WaitingCall<More> {
   isSent: boolean;
   deadline: number;
   /** Removes the listener from the signal. */
-  forget: (() => void) | undefined;
+  removeAbortListener: (() => void) | undefined;
 }
 
-export interface WaitingCallsOptions<More> {
+export interface PendingCallsOptions<More> {
   readonly clock: Clock;
   readonly maxCalls: number;
   /** The maximum bytes of all pending requests together. */
@@ -39,18 +39,18 @@ export interface WaitingCallsOptions<More> {
   /** Calls wait this much longer than their timeout, because a late error says more than "timeout". Default 200. */
   readonly graceMs?: number;
   /** The call has failed without a response, and the member may still be working on it. */
-  readonly givenUp?: (call: WaitingCall<More>) => void;
+  readonly givenUp?: (call: PendingCall<More>) => void;
 }
 
-export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
-  readonly #o: WaitingCallsOptions<More>;
+export class PendingCalls<More> extends NumberMap<PendingCall<More>> {
+  readonly #o: PendingCallsOptions<More>;
   readonly #deadlines: DeadlineTimer;
   #bytes = 0;
   #last = 0;
   /** Called whenever the last pending call has settled. */
   onEmpty: (() => void) | undefined;
 
-  constructor(options: WaitingCallsOptions<More>) {
+  constructor(options: PendingCallsOptions<More>) {
     super();
     this.#o = options;
     this.#deadlines = new DeadlineTimer(options.clock, (now) => {
@@ -68,14 +68,14 @@ export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
     more: More,
     resolve: (response: Response) => void,
     reject: (error: unknown) => void,
-  ): WaitingCall<More> {
+  ): PendingCall<More> {
     const { signal } = options;
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     const { maxCalls, maxBytes, numberMask = -1 } = this.#o;
     if (this.size >= maxCalls || this.#bytes + size > maxBytes) throw new StoreError("TOO_MANY_REQUESTS");
     do this.#last = ((this.#last + 2) & numberMask) >>> 0;
     while (this.get(this.#last) !== undefined);
-    const call: WaitingCall<More> = {
+    const call: PendingCall<More> = {
       number: this.#last,
       options,
       changesNothing: ruleOf(request, "changes") === "nothing",
@@ -85,41 +85,41 @@ export class WaitingCalls<More> extends NumberMap<WaitingCall<More>> {
       reject,
       isSent: false,
       deadline: Infinity,
-      forget: undefined,
+      removeAbortListener: undefined,
     };
     this.set(call.number, call);
     this.#bytes += size;
     if (signal !== undefined) {
-      call.forget = onceAborted(signal, () => this.giveUp(call, "CANCELLED", { cause: signal.reason }));
+      call.removeAbortListener = onceAborted(signal, () => this.giveUp(call, "CANCELLED", { cause: signal.reason }));
     }
     return call;
   }
 
   /** The request is sent now. The member also counts the timeout from now. */
-  sent(call: WaitingCall<More>, now: number = this.#o.clock.now()): void {
+  sent(call: PendingCall<More>, now: number = this.#o.clock.now()): void {
     call.isSent = true;
     call.deadline = now + call.options.timeoutMs + (this.#o.graceMs ?? 200);
     this.#deadlines.arm(call.deadline);
   }
 
   /** Removes a call that has its response. Returns false if it had already settled. */
-  end(call: WaitingCall<More>): boolean {
+  end(call: PendingCall<More>): boolean {
     if (!this.delete(call.number)) return false;
     this.#bytes -= call.size;
-    call.forget?.();
+    call.removeAbortListener?.();
     if (this.size === 0) this.onEmpty?.();
     return true;
   }
 
-  giveUp(call: WaitingCall<More>, code: ErrorCode, more: StoreErrorOptions): void {
+  giveUp(call: PendingCall<More>, code: ErrorCode, more: StoreErrorOptions): void {
     if (!this.end(call)) return;
     this.#o.givenUp?.(call);
-    const outcome = outcomeWithoutAnswer(call.changesNothing, call.isSent ? "sent" : "unsent");
+    const outcome = outcomeWithoutResponse(call.changesNothing, call.isSent ? "sent" : "unsent");
     call.reject(new StoreError(code, { ...more, outcome }));
   }
 
   /** The oldest call fails first, because callers may retry a call as soon as it fails. */
-  giveUpAll(code: ErrorCode, more: StoreErrorOptions, which: (call: WaitingCall<More>) => boolean = () => true): void {
+  giveUpAll(code: ErrorCode, more: StoreErrorOptions, which: (call: PendingCall<More>) => boolean = () => true): void {
     const calls = this.values().filter(which);
     for (const call of calls.sort((a, b) => a.number - b.number)) this.giveUp(call, code, more);
   }

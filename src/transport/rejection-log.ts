@@ -3,7 +3,7 @@ import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 
 /** Within this time, each reason is logged as a warning only once. */
-const REPEATED_MS = 10_000;
+const WINDOW_MS = 10_000;
 
 /**
  * The maximum number of warnings within that time. A reason may quote an untrusted client, which could send a new text
@@ -14,7 +14,7 @@ const WARNINGS_MAX = 16;
 /**
  * A rate-limited log of rejected connections. Any client may connect, so a thousand rejections must not flood the log.
  */
-export class RefusalLog {
+export class RejectionLog {
   readonly #log: Logger;
   readonly #clock: Clock;
   /** The latest warnings with their times, oldest first. */
@@ -26,11 +26,11 @@ export class RefusalLog {
   }
 
   /** `by` says which side rejected the connection. */
-  note(remote: string, { code, message }: StoreError, by: string): void {
+  record(remote: string, { code, message }: StoreError, by: string): void {
     const text = `${code} ${message}`;
     const now = this.#clock.now();
     for (const [former, at] of this.#warned) {
-      if (now - at < REPEATED_MS) break;
+      if (now - at < WINDOW_MS) break;
       this.#warned.delete(former);
     }
     const fields = { remote, code, reason: message, by };

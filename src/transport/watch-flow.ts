@@ -7,7 +7,7 @@ import { StoreError } from "../base/errors.ts";
 import {
   type ServedWatch,
   WATCH_WINDOW_BYTES,
-  type WatchOutlet,
+  type WatchSender,
   type WatchStreamOptions,
 } from "../protocol/channel.ts";
 import type { WireWatchResponse } from "../protocol/watch.ts";
@@ -28,14 +28,14 @@ const WAITING_BYTES = 64;
 export interface WatchFlowHost {
   /** Is charged for the stream and its watchers. Default: no limit. */
   readonly account?: MemoryAccount | undefined;
-  open(outlet: WatchOutlet): ServedWatch;
+  open(outlet: WatchSender): ServedWatch;
   /** Sends the message, and returns how many bytes of the window it has used. */
   deliver(response: WireWatchResponse): number;
   /**
    * False while too many bytes are queued in the connection. When there is capacity again, the host calls
    * `WatchFlow.resume()`.
    */
-  hasRoom(): boolean;
+  hasCapacity(): boolean;
   ended(error: StoreError): void;
 }
 
@@ -94,14 +94,14 @@ export class WatchFlow {
     if (this.#ended) return;
     const request = withOwnKeys(given);
     const cost = costOf(request);
-    if (cost > 0 && !this.#account.hasRoom(cost)) {
-      this.#refuse();
+    if (cost > 0 && !this.#account.hasCapacity(cost)) {
+      this.#reject();
       return;
     }
     this.#charge(cost);
     if (request.kind === "create") this.#creating.push(cost);
-    if (this.#waiting.length === 0 && this.#writable) this.#ask(request);
-    else if (this.#waiting.length >= WAITING_MAX) this.#refuse();
+    if (this.#waiting.length === 0 && this.#writable) this.#forward(request);
+    else if (this.#waiting.length >= WAITING_MAX) this.#reject();
     else {
       this.#waiting.push(request);
       this.#charge(WAITING_BYTES);
@@ -119,7 +119,7 @@ export class WatchFlow {
   resume(): void {
     while (this.#waiting.length > 0 && this.#writable) {
       this.#charge(-WAITING_BYTES);
-      this.#ask(this.#waiting.shift()!);
+      this.#forward(this.#waiting.shift()!);
     }
     if (this.#writable) this.#served.resume();
   }
@@ -134,15 +134,15 @@ export class WatchFlow {
   }
 
   get #writable(): boolean {
-    return !this.#ended && this.#left > 0 && this.#host.hasRoom();
+    return !this.#ended && this.#left > 0 && this.#host.hasCapacity();
   }
 
-  #ask(request: ServedRequest): void {
-    if (request.kind === "create" && this.#costs.size >= WATCHERS_MAX) this.#refuse();
+  #forward(request: ServedRequest): void {
+    if (request.kind === "create" && this.#costs.size >= WATCHERS_MAX) this.#reject();
     else this.#served.request(request);
   }
 
-  #refuse(): void {
+  #reject(): void {
     this.#served.close();
     this.#end(new StoreError("TOO_MANY_REQUESTS"));
   }

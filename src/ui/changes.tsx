@@ -3,20 +3,20 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { WatchEvent } from "../client/watch.ts";
-import { useChoice } from "./location.ts";
-import { Old, ownRevisions, TimeField, useRevisions } from "./revision-picker.tsx";
-import { type Moment, timeOf } from "./revision-times.ts";
-import { persist, Trouble, useAnswer, useSession } from "./session.tsx";
-import { grouped, keyName, many, short, shown, timeOfDay, toAddress } from "./text.ts";
+import { useQueryParam } from "./location.ts";
+import { ownRevisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
+import { type RevisionSample, timeOf } from "./revision-times.ts";
+import { ErrorBanner, retryUntilDone, useQuery, useSession } from "./session.tsx";
+import { displayValue, formatCount, keyName, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
 
-const ROWS_MAX = 100;
-/** How many revisions the view looks back at first. If it finds fewer than `ROWS_MIN` changes, it looks further. */
-const LOOKS_BACK = [100, 10_000];
-const ROWS_MIN = 10;
+const MAX_ROWS = 100;
+/** How many revisions the view looks back at first. If it finds fewer than `MIN_ROWS` changes, it looks further. */
+const LOOKBACK_REVISIONS = [100, 10_000];
+const MIN_ROWS = 10;
 /** The timeout for loading earlier changes, because one revision may have changed a million keys. */
-const PATIENCE_MS = 5_000;
+const HISTORY_TIMEOUT_MS = 5_000;
 /** The limit for new rows per animation frame. More would slow down the web UI. */
-const FRAME_ROWS = 25;
+const MAX_ROWS_PER_FRAME = 25;
 const WATCH = { prefix: true, onlyReadable: true } as const;
 
 interface ChangeRow extends WatchEvent {
@@ -28,10 +28,10 @@ interface ChangeRow extends WatchEvent {
 }
 
 export function Changes() {
-  const [prefix, setPrefix] = useChoice("find");
-  const [at, setAt] = useChoice("at");
+  const [prefix, setPrefix] = useQueryParam("find");
+  const [at, setAt] = useQueryParam("at");
   const { revisions, error } = useRevisions();
-  const { moments = [], isOld = false } = revisions ?? {};
+  const { moments = [], isStale: isOld = false } = revisions ?? {};
   const first = Number(at) || undefined;
   return (
     <>
@@ -51,19 +51,19 @@ export function Changes() {
           </button>
         )}
       </div>
-      <Trouble error={error} />
-      {isOld && <Old />}
+      <ErrorBanner error={error} />
+      {isOld && <StaleBanner />}
       {first === undefined ? (
-        <Live key={prefix} prefix={prefix} moments={moments} />
+        <LiveChanges key={prefix} prefix={prefix} moments={moments} />
       ) : (
-        <Earlier prefix={prefix} first={first} moments={moments} go={(to) => setAt(String(to))} />
+        <PastChanges prefix={prefix} first={first} moments={moments} go={(to) => setAt(String(to))} />
       )}
     </>
   );
 }
 
-/** Reads the changes from a revision until now, or until there are more than `most`. */
-async function read(client: Client, prefix: string, startRevision: number, signal: AbortSignal, most = Infinity) {
+/** Reads the changes from a revision until now, or until there are more than `maxEvents`. */
+async function read(client: Client, prefix: string, startRevision: number, signal: AbortSignal, maxEvents = Infinity) {
   // Even without a quorum, the member still has the history.
   const watch = client.watch(prefix, { ...WATCH, startRevision, requireLeader: false, signal });
   const { revision } = await watch.opened();
@@ -71,7 +71,7 @@ async function read(client: Client, prefix: string, startRevision: number, signa
   let events: readonly WatchEvent[] = [];
   for await (const batch of watch) {
     events = [...events, ...batch.events];
-    if (events.length > most || batch.revision >= revision) break;
+    if (events.length > maxEvents || batch.revision >= revision) break;
   }
   return events;
 }
@@ -79,27 +79,27 @@ async function read(client: Client, prefix: string, startRevision: number, signa
 interface EarlierProps {
   readonly prefix: string;
   readonly first: number;
-  readonly moments: readonly Moment[];
+  readonly moments: readonly RevisionSample[];
   readonly go: (to: number) => void;
 }
 
-function Earlier({ prefix, first, moments, go }: EarlierProps) {
-  const ask = (client: Client, signal: AbortSignal) => read(client, prefix, first, signal, ROWS_MAX);
-  const { answer, error } = useAnswer(ask, Infinity, prefix, first);
-  const events = answer ?? [];
-  const last = events[ROWS_MAX - 1]?.kv.modRevision;
+function PastChanges({ prefix, first, moments, go }: EarlierProps) {
+  const load = (client: Client, signal: AbortSignal) => read(client, prefix, first, signal, MAX_ROWS);
+  const { response, error } = useQuery(load, Infinity, prefix, first);
+  const events = response ?? [];
+  const last = events[MAX_ROWS - 1]?.kv.modRevision;
   /** How many keys of the last revision are not shown. */
-  const left = events.slice(ROWS_MAX).filter(({ kv }) => kv.modRevision === last).length;
+  const left = events.slice(MAX_ROWS).filter(({ kv }) => kv.modRevision === last).length;
   return (
     <>
       <p>
-        <b>What has happened since {timeOf(moments, first)}</b>, from revision {grouped(first)} on. The oldest change
-        stands first.
+        <b>What has happened since {timeOf(moments, first)}</b>, from revision {formatCount(first)} on. The oldest
+        change stands first.
       </p>
-      <Trouble error={error} />
-      <Rows rows={events.slice(0, ROWS_MAX)} moments={moments} />
-      {answer?.length === 0 && <p class="soft empty">Nothing has changed since.</p>}
-      {left > 0 && <p class="soft">The last change also changed {many(left, "more key")}.</p>}
+      <ErrorBanner error={error} />
+      <Rows rows={events.slice(0, MAX_ROWS)} moments={moments} />
+      {response?.length === 0 && <p class="soft empty">Nothing has changed since.</p>}
+      {left > 0 && <p class="soft">The last change also changed {pluralize(left, "more key")}.</p>}
       {last !== undefined && events.at(-1)!.kv.modRevision > last && (
         <button type="button" onClick={() => go(last + 1)}>
           Show later changes
@@ -109,8 +109,8 @@ function Earlier({ prefix, first, moments, go }: EarlierProps) {
   );
 }
 
-function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
-  const { client, isEtcd, cutAt } = useSession();
+function LiveChanges({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
+  const { client, isEtcd, disconnectedAt } = useSession();
   const [rows, setRows] = useState<readonly ChangeRow[]>([]);
   const [dropped, setDropped] = useState(0);
   /** The number of changes since the view was opened, and when that was. */
@@ -124,11 +124,11 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
    * The view has seen all changes before this revision. While it is hidden, paused or disconnected, it has no watch.
    */
   const from = useRef<number | undefined>(undefined);
-  const isOff = isPaused || cutAt !== undefined;
+  const isOff = isPaused || disconnectedAt !== undefined;
 
   useEffect(() => {
     if (isOff) return undefined;
-    const over = new AbortController();
+    const unmounted = new AbortController();
     let waiting: WatchEvent[] = [];
     let left = 0;
     let isDrawing = false;
@@ -138,33 +138,33 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
     const draw = (): void => {
       const now = timeOfDay(Date.now());
       const fresh = waiting
-        .slice(0, FRAME_ROWS)
+        .slice(0, MAX_ROWS_PER_FRAME)
         .map((event) => ({ ...event, time: event.kv.modRevision > opened ? now : undefined }))
         .reverse();
-      waiting = waiting.slice(FRAME_ROWS);
+      waiting = waiting.slice(MAX_ROWS_PER_FRAME);
       isDrawing = waiting.length > 0;
       if (isDrawing) requestAnimationFrame(draw);
-      setRows((rows) => [...fresh, ...rows].slice(0, ROWS_MAX));
+      setRows((rows) => [...fresh, ...rows].slice(0, MAX_ROWS));
       setDropped((count) => count + left);
       left = 0;
     };
     const showPast = async (first: number, last: number): Promise<void> => {
-      const signal = AbortSignal.timeout(PATIENCE_MS);
-      for (const back of LOOKS_BACK) {
+      const signal = AbortSignal.timeout(HISTORY_TIMEOUT_MS);
+      for (const back of LOOKBACK_REVISIONS) {
         const all = await read(client, prefix, Math.max(first, last + 1 - back), signal);
         const past = all.filter(({ kv }) => kv.modRevision <= last).reverse();
-        setRows((rows) => [...rows.filter(({ kv }) => kv.modRevision > last), ...past].slice(0, ROWS_MAX));
-        if (past.length >= ROWS_MIN) return;
+        setRows((rows) => [...rows.filter(({ kv }) => kv.modRevision > last), ...past].slice(0, MAX_ROWS));
+        if (past.length >= MIN_ROWS) return;
       }
     };
     const follow = async (): Promise<void> => {
       if (from.current === undefined) {
-        const { first, last } = await ownRevisions(client, isEtcd, over.signal);
+        const { first, last } = await ownRevisions(client, isEtcd, unmounted.signal);
         from.current = last + 1;
         setRows([]);
         showPast(first, last).catch(() => {});
       }
-      const watch = client.watch(prefix, { ...WATCH, startRevision: from.current, signal: over.signal });
+      const watch = client.watch(prefix, { ...WATCH, startRevision: from.current, signal: unmounted.signal });
       opened = (await watch.opened()).revision;
       setError(undefined);
       setOpen(true);
@@ -172,20 +172,20 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
         from.current = revision + 1;
         waiting = [...waiting, ...events];
         setCount((before) => before + events.filter(({ kv }) => kv.modRevision > opened).length);
-        const missed = waiting.splice(0, waiting.length - ROWS_MAX);
+        const missed = waiting.splice(0, waiting.length - MAX_ROWS);
         left += missed.filter(({ kv }) => kv.modRevision > opened).length;
         if (!isDrawing) requestAnimationFrame(draw);
         isDrawing = true;
       }
     };
-    const tell = (reason: Error): void => {
+    const onError = (reason: Error): void => {
       // Changes that the view has missed were compacted.
       if (StoreError.is(reason, "COMPACTED")) from.current = undefined;
       setError(reason);
     };
-    void persist(follow, over.signal, tell);
+    void retryUntilDone(follow, unmounted.signal, onError);
     return () => {
-      over.abort();
+      unmounted.abort();
       setOpen(false);
       setError(undefined);
     };
@@ -198,17 +198,17 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
         </button>{" "}
         <span class="soft">
           {isPaused ? "paused" : isOpen ? "live" : "connecting …"}
-          {dropped > 0 && `, ${many(dropped, "change")} came too fast to show`}
+          {dropped > 0 && `, ${pluralize(dropped, "change")} came too fast to show`}
         </span>{" "}
         {isOpen && (
           <span class="soft">
-            ({many(count, "change")} since {since})
+            ({pluralize(count, "change")} since {since})
           </span>
         )}
       </p>
-      <Trouble error={error} />
+      <ErrorBanner error={error} />
       <Rows rows={rows} moments={moments} />
-      {rows.length === ROWS_MAX && <p class="soft">The page keeps the last {ROWS_MAX} changes.</p>}
+      {rows.length === MAX_ROWS && <p class="soft">The page keeps the last {MAX_ROWS} changes.</p>}
       {rows.length === 0 && isOpen && (
         <p class="soft empty">Changes appear here as they happen. To see older ones, choose a time.</p>
       )}
@@ -216,8 +216,8 @@ function Live({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
   );
 }
 
-function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly moments: readonly Moment[] }) {
-  const { isHushed } = useSession();
+function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly moments: readonly RevisionSample[] }) {
+  const { isMasked } = useSession();
   return (
     <table class="sheet rows feed">
       <thead>
@@ -244,7 +244,7 @@ function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly
             </td>
             <td class="wide mono">
               <span class="clip">
-                {type === "delete" ? "" : isHushed ? "••••••••" : short(shown(kv.key, kv.value).text)}
+                {type === "delete" ? "" : isMasked ? "••••••••" : truncate(displayValue(kv.key, kv.value).text)}
               </span>
             </td>
           </tr>

@@ -1,19 +1,19 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
 import { useRef } from "preact/hooks";
-import { findings } from "../health/checks.ts";
+import { checkHealth } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
-import { Findings, sentence } from "./health-issues.tsx";
-import { useChoice } from "./location.ts";
-import { Trouble, useAnswer, useSession } from "./session.tsx";
-import { bytes, duration, grouped, many, timeOfDay } from "./text.ts";
+import { HealthIssues, sentence } from "./health-issues.tsx";
+import { useQueryParam } from "./location.ts";
+import { ErrorBanner, useQuery, useSession } from "./session.tsx";
+import { bytes, duration, formatCount, pluralize, timeOfDay } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 const MINUTE = 60_000;
 const SPANS = { "15 min": 15 * MINUTE, "1 hour": 60 * MINUTE };
 /** One hour of responses. */
-const ANSWERS_MAX = (60 * MINUTE) / REFRESH_MS;
+const MAX_RESPONSES = (60 * MINUTE) / REFRESH_MS;
 
-type ClusterVitals = readonly MemberStats[];
+type ClusterStats = readonly MemberStats[];
 
 const nameOf = ({ member }: MemberStats): string => member.name || member.id.toString(16);
 
@@ -21,25 +21,25 @@ const byName = (members: readonly MemberStats[]): readonly MemberStats[] =>
   [...members].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
 
 export function Cluster() {
-  const { isEtcd, cutAt } = useSession();
-  const answers = useRef<readonly ClusterVitals[]>([]);
-  const { answer, error } = useAnswer(async (client, signal) => {
+  const { isEtcd, disconnectedAt } = useSession();
+  const responses = useRef<readonly ClusterStats[]>([]);
+  const { response, error } = useQuery(async (client, signal) => {
     const { members } = await client.stats({ signal, timeoutMs: REFRESH_MS });
-    answers.current = [...answers.current, byName(members)].slice(-ANSWERS_MAX);
-    return answers.current;
+    responses.current = [...responses.current, byName(members)].slice(-MAX_RESPONSES);
+    return responses.current;
   }, REFRESH_MS);
-  if (answer === undefined)
+  if (response === undefined)
     return (
       <>
         <h1>{error === undefined ? "Asking the members …" : "This member does not answer."}</h1>
-        <Trouble error={error} />
+        <ErrorBanner error={error} />
       </>
     );
-  const members = answer.at(-1)!;
+  const members = response.at(-1)!;
   const leader = members.find(({ now }) => now?.isLeader === 1);
-  const found = findings(members);
+  const found = checkHealth(members);
   const worst = found[0];
-  const isOld = error !== undefined || cutAt !== undefined;
+  const isOld = error !== undefined || disconnectedAt !== undefined;
   const newestAt = Math.max(...members.map(({ now }) => now?.time ?? 0));
   return (
     <div class={isOld ? "old" : undefined}>
@@ -53,9 +53,9 @@ export function Cluster() {
           </>
         )}
       </h1>
-      {leader !== undefined && <p class="soft lead">{outlook(members, leader)}</p>}
-      <Trouble error={error} />
-      {found.length > 0 && <Findings found={found} />}
+      {leader !== undefined && <p class="soft lead">{faultToleranceText(members, leader)}</p>}
+      <ErrorBanner error={error} />
+      {found.length > 0 && <HealthIssues found={found} />}
       <div class="head">
         <h2>Members</h2> <span class="soft">Each line is a member's log. Where it ends, the member is now.</span>
       </div>
@@ -65,37 +65,37 @@ export function Cluster() {
           This is an etcd. Its page /metrics has the other figures. It does not remember how it was before.
         </p>
       ) : (
-        <Remembered answers={answer} />
+        <StatsHistory responses={response} />
       )}
     </div>
   );
 }
 
 /** Appends the latest stats of each response since `past` to the samples of `past`. */
-function continued(past: ClusterVitals, answers: readonly ClusterVitals[], spanMs: number): ClusterVitals {
-  return answers.at(-1)!.map((stats) => {
-    const same = (all: ClusterVitals) => all.find(({ member }) => member.id === stats.member.id);
+function withLatestSamples(past: ClusterStats, responses: readonly ClusterStats[], spanMs: number): ClusterStats {
+  return responses.at(-1)!.map((stats) => {
+    const same = (all: ClusterStats) => all.find(({ member }) => member.id === stats.member.id);
     const old = same(past)?.samples ?? [];
-    const fresh = answers.flatMap((all) => same(all)?.now ?? []).filter(({ time }) => time > (old.at(-1)?.time ?? 0));
+    const fresh = responses.flatMap((all) => same(all)?.now ?? []).filter(({ time }) => time > (old.at(-1)?.time ?? 0));
     const samples = [...old, ...fresh];
     const from = (samples.at(-1)?.time ?? 0) - spanMs;
     return { ...stats, samples: samples.filter(({ time }) => time >= from) };
   });
 }
 
-function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] }) {
-  const [chosen, setSpan] = useChoice("span");
+function StatsHistory({ responses }: { readonly responses: readonly ClusterStats[] }) {
+  const [chosen, setSpan] = useQueryParam("span");
   const span = chosen in SPANS ? (chosen as keyof typeof SPANS) : "15 min";
-  const present = answers.at(-1)!.filter(({ now }) => now !== undefined).length;
+  const present = responses.at(-1)!.filter(({ now }) => now !== undefined).length;
   // The history is a hundred times as large as the latest stats. So refetch it only when a member comes or goes.
-  const { answer } = useAnswer(
+  const { response } = useQuery(
     (client, signal) => client.stats({ signal, pastMs: SPANS[span] }),
     Infinity,
     span,
     present,
   );
-  if (answer === undefined) return null;
-  const members = continued(answer.members, answers, SPANS[span]);
+  if (response === undefined) return null;
+  const members = withLatestSamples(response.members, responses, SPANS[span]);
   return (
     <>
       <div class="head">
@@ -115,7 +115,7 @@ function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] })
           members={members}
           leaderOnly
           of={(now, before) => ((now.revision - before.revision) * 1_000) / (now.time - before.time)}
-          format={(n) => (n > 0 && n < 10 ? n.toFixed(1) : grouped(Math.round(n)))}
+          format={(n) => (n > 0 && n < 10 ? n.toFixed(1) : formatCount(Math.round(n)))}
         />
         <Plot
           title="99 of 100 writes take at most"
@@ -138,7 +138,7 @@ function Remembered({ answers }: { readonly answers: readonly ClusterVitals[] })
 /** 0 means that nothing was measured. */
 const milliseconds = (ms: number): string => (ms === 0 ? "–" : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
 
-function outlook(members: readonly MemberStats[], leader: MemberStats): string {
+function faultToleranceText(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
   const spare = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
   const next =
@@ -149,7 +149,7 @@ function outlook(members: readonly MemberStats[], leader: MemberStats): string {
 }
 
 /** A member's replication lag on a logarithmic scale: 0 is far behind, 1 is caught up. */
-const place = (behind: number): number => 1 - Math.min(1, Math.log10(1 + Math.max(0, behind)) / 5);
+const lagPosition = (behind: number): number => 1 - Math.min(1, Math.log10(1 + Math.max(0, behind)) / 5);
 const MARKS = [10_000, 1_000, 100, 10];
 
 function Members({
@@ -169,8 +169,8 @@ function Members({
           <th>
             <span class="scale">
               {MARKS.map((mark) => (
-                <span key={mark} style={{ left: `${100 * place(mark)}%` }}>
-                  {grouped(mark)} behind
+                <span key={mark} style={{ left: `${100 * lagPosition(mark)}%` }}>
+                  {formatCount(mark)} behind
                 </span>
               ))}
             </span>
@@ -187,7 +187,7 @@ function Members({
           // If the member does not respond, the leader still knows its last index.
           const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
           const behind = Math.max(0, last - index);
-          const how = error === undefined ? `${many(behind, "entry", "entries")} behind` : "does not answer";
+          const how = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "does not answer";
           return (
             <tr key={String(member.id)} class={`m${i % 5}`}>
               <td>
@@ -199,7 +199,7 @@ function Members({
               </td>
               <td>
                 <span class="lane" role="img" aria-label={how}>
-                  <span style={{ width: `${100 * place(behind)}%` }} />
+                  <span style={{ width: `${100 * lagPosition(behind)}%` }} />
                   {(error !== undefined || behind > 10) && <em>{how}</em>}
                 </span>
               </td>

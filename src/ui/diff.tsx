@@ -1,15 +1,15 @@
 /** Diffs of two values. The work is split into small tasks, so that the web UI stays responsive. */
 import { type ChangeObject, diffLines } from "diff";
 import { useEffect, useState } from "preact/hooks";
-import { many } from "./text.ts";
+import { pluralize } from "./text.ts";
 
-const DIFF_MS = 25;
+const DIFF_TIMEOUT_MS = 25;
 /** The limits for the number of hunks shown, and for the characters of each. */
-const [PLACES_MAX, LETTERS_MAX] = [30, 2_000];
+const [MAX_HUNKS, MAX_HUNK_CHARS] = [30, 2_000];
 
 type Parts = readonly ChangeObject<string>[];
 
-function useParts(
+function useDiff(
   before: () => string,
   after: () => string,
   ...inputs: readonly unknown[]
@@ -17,7 +17,11 @@ function useParts(
   const [parts, setParts] = useState<Parts | "too much">();
   useEffect(() => {
     // Pretty-printing a value of a megabyte takes as long as the diff.
-    const steps = [before, after, () => setParts(diffLines(before(), after(), { timeout: DIFF_MS }) ?? "too much")];
+    const steps = [
+      before,
+      after,
+      () => setParts(diffLines(before(), after(), { timeout: DIFF_TIMEOUT_MS }) ?? "too much"),
+    ];
     let timer: ReturnType<typeof setTimeout>;
     const next = (): void => {
       steps.shift()!();
@@ -31,13 +35,13 @@ function useParts(
 
 const TooMuch = () => <p class="soft small">The values differ too much to compare them here.</p>;
 
-const cut = (text: string): string =>
-  text.length <= LETTERS_MAX
+const truncate = (text: string): string =>
+  text.length <= MAX_HUNK_CHARS
     ? text.replace(/\n$/, "")
-    : `${text.slice(0, LETTERS_MAX)} … and ${many(text.length - LETTERS_MAX, "more letter")}`;
+    : `${text.slice(0, MAX_HUNK_CHARS)} … and ${pluralize(text.length - MAX_HUNK_CHARS, "more letter")}`;
 
 const More = ({ of: { length } }: { readonly of: readonly unknown[] }) =>
-  length > PLACES_MAX ? <p class="soft">… and {many(length - PLACES_MAX, "more place")}</p> : null;
+  length > MAX_HUNKS ? <p class="soft">… and {pluralize(length - MAX_HUNKS, "more place")}</p> : null;
 
 interface DifferenceProps {
   readonly before: () => string;
@@ -50,16 +54,16 @@ interface DifferenceProps {
 
 /** The changed lines, as a unified diff. */
 export function Difference({ before, after, inputs, same }: DifferenceProps) {
-  const parts = useParts(before, after, ...inputs);
+  const parts = useDiff(before, after, ...inputs);
   if (parts === undefined) return null;
   if (parts === "too much") return <TooMuch />;
   const changed = parts.filter(({ added, removed }) => added || removed);
   if (changed.length === 0) return <span class="soft small">{same}</span>;
   return (
     <div class="diff">
-      {changed.slice(0, PLACES_MAX).map(({ value, added }, i) => (
+      {changed.slice(0, MAX_HUNKS).map(({ value, added }, i) => (
         <div key={i} class={added ? "add" : "del"}>
-          {cut(value)}
+          {truncate(value)}
         </div>
       ))}
       <More of={changed} />
@@ -69,7 +73,7 @@ export function Difference({ before, after, inputs, same }: DifferenceProps) {
 
 /** Two texts side by side. Common lines appear in both columns. */
 export function SideBySide({ theirs, yours }: { readonly theirs: string; readonly yours: string }) {
-  const parts = useParts(
+  const parts = useDiff(
     () => theirs,
     () => yours,
     theirs,
@@ -93,10 +97,10 @@ export function SideBySide({ theirs, yours }: { readonly theirs: string; readonl
           </tr>
         </thead>
         <tbody>
-          {rows.slice(0, PLACES_MAX).map(([left, right, isSame], i) => (
+          {rows.slice(0, MAX_HUNKS).map(([left, right, isSame], i) => (
             <tr key={i}>
-              <td class={isSame || left === undefined ? "" : "del"}>{cut(left ?? "")}</td>
-              <td class={isSame || right === undefined ? "" : "add"}>{cut(right ?? "")}</td>
+              <td class={isSame || left === undefined ? "" : "del"}>{truncate(left ?? "")}</td>
+              <td class={isSame || right === undefined ? "" : "add"}>{truncate(right ?? "")}</td>
             </tr>
           ))}
         </tbody>

@@ -2,12 +2,12 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { SideBySide } from "./diff.tsx";
-import { type Gap, gapOf, isJson, layOut, mistakeIn, onOneLine } from "./json.ts";
+import { findSyntaxError, type Gap, gapOf, isJson, onOneLine, prettyPrint } from "./json.ts";
 import { useSession } from "./session.tsx";
 import { readable, toAddress } from "./text.ts";
 
 /** Browsers lay out all lines of a text area at once. A longer text would freeze them for a while. */
-const FIELD_MAX = 131_072;
+const MAX_EDITOR_CHARS = 131_072;
 
 export interface ValueDraft {
   readonly text: string;
@@ -27,13 +27,13 @@ export interface ValueDraft {
 export function draftOf(seen: StoredKeyValue | undefined): ValueDraft {
   const revision = seen?.modRevision ?? 0;
   const text = seen === undefined ? "" : readable(seen.value);
-  if (text === undefined || text.length > FIELD_MAX)
+  if (text === undefined || text.length > MAX_EDITOR_CHARS)
     return { text: "", before: "", seen: revision, gap: undefined, lineEnd: undefined };
   const plain = text.replaceAll("\r\n", "\n");
   const lineEnd = text === plain ? "\n" : "\r\n";
   const gap = isJson(plain) ? gapOf(plain) : undefined;
-  const before = gap === undefined ? plain : layOut(plain);
-  const fits = before.length <= FIELD_MAX && plain.replaceAll("\n", lineEnd) === text && !plain.includes("\r");
+  const before = gap === undefined ? plain : prettyPrint(plain);
+  const fits = before.length <= MAX_EDITOR_CHARS && plain.replaceAll("\n", lineEnd) === text && !plain.includes("\r");
   return { text: before, before, seen: revision, gap, lineEnd: fits ? lineEnd : undefined };
 }
 
@@ -42,10 +42,10 @@ const writtenAs = ({ text, gap, lineEnd }: ValueDraft, isValid: boolean): string
 
 /** Unsaved edits, by the address of their key. They survive navigation to another key or view, and a reload. */
 const drafts = new Map<string, ValueDraft>();
-const STORED = "drafts";
+const STORAGE_KEY = "drafts";
 try {
-  for (const [key, draft] of JSON.parse(sessionStorage.getItem(STORED) ?? "[]")) drafts.set(key, draft);
-  sessionStorage.removeItem(STORED);
+  for (const [key, draft] of JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "[]")) drafts.set(key, draft);
+  sessionStorage.removeItem(STORAGE_KEY);
 } catch {
   // Session storage is unavailable.
 }
@@ -56,12 +56,12 @@ addEventListener("beforeunload", (event) => {
 addEventListener("pagehide", () => {
   try {
     // Store an empty list too: the browser may restore this document later, and older drafts would then reappear.
-    sessionStorage.setItem(STORED, JSON.stringify([...drafts]));
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify([...drafts]));
   } catch {
     // Session storage is full or unavailable.
   }
 });
-export const forgetDrafts = (): void => drafts.clear();
+export const clearDrafts = (): void => drafts.clear();
 
 /** The draft of a key, which is kept until it is saved or discarded. */
 export function useDraft(address: string): readonly [ValueDraft | undefined, (draft: ValueDraft | undefined) => void] {
@@ -83,24 +83,24 @@ interface EditorProps {
 }
 
 export function Editor({ draft, newest, isWriting, change, save }: EditorProps) {
-  const { isOld } = useSession();
+  const { isStale: isOld } = useSession();
   const { text, seen, before, lineEnd } = draft;
-  const [asks, setAsks] = useState(false);
+  const [needsConfirmation, setNeedsConfirmation] = useState(false);
   /** The content of the chosen file, if the value is edited as a file. */
   const [file, setFile] = useState<Uint8Array>();
   const field = useRef<HTMLTextAreaElement>(null);
-  const hasMoved = seen !== (newest?.modRevision ?? 0);
-  const theirs = hasMoved && newest !== undefined ? draftOf(newest) : undefined;
+  const hasConflict = seen !== (newest?.modRevision ?? 0);
+  const theirs = hasConflict && newest !== undefined ? draftOf(newest) : undefined;
   // Memoized, because a value may be a megabyte long.
   const isValid = useMemo(() => isJson(text), [text]);
   const wasValid = useMemo(() => isJson(before), [before]);
   const isBroken = wasValid && !isValid;
-  const mistake = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? mistakeIn(text) : undefined;
-  const mayNot = hasMoved || isOld || (lineEnd === undefined && file === undefined);
+  const mistake = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? findSyntaxError(text) : undefined;
+  const cannotSave = hasConflict || isOld || (lineEnd === undefined && file === undefined);
   const write = (isSure: boolean): void => {
-    if (mayNot) return;
+    if (cannotSave) return;
     const breaks = !isSure && (file === undefined ? isBroken : holdsJson(newest?.value) && !holdsJson(file));
-    setAsks(breaks);
+    setNeedsConfirmation(breaks);
     if (!breaks) save(seen, file ?? writtenAs(draft, isValid));
   };
   return (
@@ -115,7 +115,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
               <input
                 type="file"
                 onChange={async ({ currentTarget: { files } }) => {
-                  setAsks(false);
+                  setNeedsConfirmation(false);
                   setFile(files?.[0] && new Uint8Array(await files[0].arrayBuffer()));
                 }}
               />
@@ -129,13 +129,13 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
           spellcheck={false}
           value={text}
           onInput={({ currentTarget }) => {
-            setAsks(false);
+            setNeedsConfirmation(false);
             change({ ...draft, text: currentTarget.value });
           }}
           onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && write(false)}
         />
       )}
-      {hasMoved && (
+      {hasConflict && (
         <div class="banner" role="alert">
           <p>
             {newest === undefined ? "Somebody has deleted this key since." : "Somebody has changed this key since."}
@@ -150,7 +150,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
         </div>
       )}
       {mistake !== undefined && (
-        <Place
+        <SyntaxErrorLine
           text={text}
           {...mistake}
           show={() => {
@@ -159,7 +159,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
           }}
         />
       )}
-      {asks && (isBroken || file !== undefined) && (
+      {needsConfirmation && (isBroken || file !== undefined) && (
         <p class="banner" role="alert">
           This key held JSON. What you have written is none, so programs may not understand it.{" "}
           <button type="button" onClick={() => write(true)}>
@@ -168,7 +168,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
         </p>
       )}
       <div class="bar">
-        <button type="button" class="main" disabled={mayNot} onClick={() => write(false)}>
+        <button type="button" class="main" disabled={cannotSave} onClick={() => write(false)}>
           {isWriting ? "Saving …" : "Save"}
         </button>
         <button type="button" onClick={() => change(undefined)}>
@@ -195,7 +195,7 @@ function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
   );
 }
 
-interface PlaceProps {
+interface SyntaxErrorLineProps {
   readonly text: string;
   readonly at: number;
   readonly wants: string;
@@ -203,7 +203,7 @@ interface PlaceProps {
 }
 
 /** The line with the syntax error. */
-function Place({ text, at, wants, show }: PlaceProps) {
+function SyntaxErrorLine({ text, at, wants, show }: SyntaxErrorLineProps) {
   const start = text.lastIndexOf("\n", at - 1) + 1;
   const line = text.slice(0, at).split("\n").length;
   const [letter = "", ...rest] = text.slice(at, at + 20).split("\n", 1)[0]!;

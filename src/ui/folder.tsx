@@ -6,19 +6,19 @@ import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
 import { following, prefixEnd } from "../protocol/range.ts";
 import { Title } from "./key.tsx";
-import { Trouble, useFocus, useSession } from "./session.tsx";
-import { grouped, many, NO_KEY, toAddress } from "./text.ts";
+import { ErrorBanner, useFocus, useSession } from "./session.tsx";
+import { formatCount, NO_KEY, pluralize, toAddress } from "./text.ts";
 
 /** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
-const KEYS_AT_ONCE = 100;
-const BYTES_AT_ONCE = 1 << 20;
+const MAX_TXN_KEYS = 100;
+const MAX_TXN_BYTES = 1 << 20;
 /** How many keys are counted or deleted at once. */
-const GROUP_MAX = 1_000;
+const BATCH_KEYS = 1_000;
 /** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
-const READS_AT_ONCE = 10;
+const READ_CONCURRENCY = 10;
 
 /** Leased keys are not restored, because without their lease they would never expire. */
-const NOTHING = { looked: 0, gone: 0, leased: 0 };
+const ZERO_COUNTS = { scanned: 0, gone: 0, leased: 0 };
 
 interface FolderProps {
   readonly name: Uint8Array;
@@ -26,20 +26,24 @@ interface FolderProps {
   readonly changed: (revision: number) => void;
 }
 
-interface Work extends FolderProps {
+interface FolderContext extends FolderProps {
   readonly client: Client;
   readonly signal: AbortSignal;
 }
 
 /** The keys after `startAfter`, up to and including `last`. Without these two, the whole folder. */
-interface Part {
+interface KeySpan {
   readonly after?: Uint8Array;
   readonly last?: Uint8Array;
   readonly revision?: number;
 }
 
 /** Reads the keys, without values, in batches. */
-async function* groups({ client, name, signal }: Work, limit: number, { after = EMPTY, last, revision }: Part = {}) {
+async function* keyBatches(
+  { client, name, signal }: FolderContext,
+  limit: number,
+  { after = EMPTY, last, revision }: KeySpan = {},
+) {
   for (let more = true; more; ) {
     const level = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
     const all = level.entries.map(({ key }) => key);
@@ -51,20 +55,25 @@ async function* groups({ client, name, signal }: Work, limit: number, { after = 
 }
 
 /** Reads the keys that a range had, and finds those that no longer exist. */
-async function* goneOf(work: Work, part: Part) {
+async function* findDeleted(work: FolderContext, part: KeySpan) {
   const find = (key: Uint8Array) => op.get(key, { countOnly: true });
-  for await (const { keys } of groups(work, KEYS_AT_ONCE, part)) {
+  for await (const { keys } of keyBatches(work, MAX_TXN_KEYS, part)) {
     const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
     const { results } = await finds.commit();
-    yield { looked: keys.length, gone: keys.filter((_, i) => results[i]?.count === 0) };
+    yield { scanned: keys.length, gone: keys.filter((_, i) => results[i]?.count === 0) };
   }
 }
 
 /** The keys that had no lease. */
-async function unleased({ client, signal }: Work, keys: readonly Uint8Array[], revision?: number, keysOnly = false) {
+async function unleased(
+  { client, signal }: FolderContext,
+  keys: readonly Uint8Array[],
+  revision?: number,
+  keysOnly = false,
+) {
   const found: StoredKeyValue[] = [];
-  for (let i = 0; i < keys.length; i += READS_AT_ONCE) {
-    const gets = keys.slice(i, i + READS_AT_ONCE).map((key) => client.get(key, { revision, keysOnly, signal }));
+  for (let i = 0; i < keys.length; i += READ_CONCURRENCY) {
+    const gets = keys.slice(i, i + READ_CONCURRENCY).map((key) => client.get(key, { revision, keysOnly, signal }));
     for (const { kvs } of await Promise.all(gets)) found.push(...kvs.filter(({ lease }) => lease === 0n));
   }
   return found;
@@ -74,11 +83,14 @@ async function unleased({ client, signal }: Work, keys: readonly Uint8Array[], r
 const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
 
 /** Writes only keys that still do not exist. */
-async function putBack({ client, signal, changed }: Work, kvs: readonly StoredKeyValue[]): Promise<number> {
+async function restoreKeys(
+  { client, signal, changed }: FolderContext,
+  kvs: readonly StoredKeyValue[],
+): Promise<number> {
   let count = 0;
   for (let left = kvs; left.length > 0; ) {
     let [size, bytes] = [0, 0];
-    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= BYTES_AT_ONCE)) {
+    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= MAX_TXN_BYTES)) {
       bytes += sizeOf(left[size]!);
       size += 1;
     }
@@ -93,21 +105,25 @@ async function putBack({ client, signal, changed }: Work, kvs: readonly StoredKe
 }
 
 /** Restores the deleted keys. Reports the count so far, and returns the total. */
-async function restore(work: Work, parts: readonly Part[], tell: (count: number) => void): Promise<number> {
+async function restore(
+  work: FolderContext,
+  parts: readonly KeySpan[],
+  onProgress: (count: number) => void,
+): Promise<number> {
   let count = 0;
   for (const part of parts) {
-    for await (const { gone } of goneOf(work, part)) {
-      count += await putBack(work, await unleased(work, gone, part.revision));
-      tell(count);
+    for await (const { gone } of findDeleted(work, part)) {
+      count += await restoreKeys(work, await unleased(work, gone, part.revision));
+      onProgress(count);
     }
   }
   return count;
 }
 
-const areBack = (count: number): string => `${many(count, "key")} ${count === 1 ? "is" : "are"} back`;
+const restoredText = (count: number): string => `${pluralize(count, "key")} ${count === 1 ? "is" : "are"} back`;
 
 /** The context for folder operations. They are cancelled when the component unmounts. */
-function useWork(folder: FolderProps, failed: () => void) {
+function useFolderContext(folder: FolderProps, failed: () => void) {
   const { client } = useSession();
   const [error, setError] = useState<Error>();
   const over = useRef(new AbortController());
@@ -133,7 +149,7 @@ function useWork(folder: FolderProps, failed: () => void) {
  * The deleted ranges by folder, with the revisions before the deletion. So "Undo" is still offered when the user comes
  * back.
  */
-export const deletions = new Map<string, { readonly count: number; readonly parts: readonly Part[] }>();
+export const deletions = new Map<string, { readonly count: number; readonly parts: readonly KeySpan[] }>();
 
 /** A folder at the current revision. */
 export function Folder({ name, changed }: FolderProps) {
@@ -146,7 +162,7 @@ export function Folder({ name, changed }: FolderProps) {
   );
   /** How many of the deleted keys were restored. */
   const [back, setBack] = useState<number>();
-  const { error, run, place, work } = useWork({ name, changed }, () =>
+  const { error, run, place, work } = useFolderContext({ name, changed }, () =>
     setStep(deletions.has(folder) ? "done" : "idle"),
   );
 
@@ -158,7 +174,7 @@ export function Folder({ name, changed }: FolderProps) {
       let done = 0;
       setCount(done);
       // A member applies each delete without yielding, so the batches must be small.
-      for await (const { after, keys } of groups(work, GROUP_MAX)) {
+      for await (const { after, keys } of keyBatches(work, BATCH_KEYS)) {
         if (deletes) {
           const last = keys.at(-1)!;
           const { header } = await work.client.delete(keys[0]!, { rangeEnd: following(last), signal: work.signal });
@@ -183,16 +199,16 @@ export function Folder({ name, changed }: FolderProps) {
     <div class="one" ref={place}>
       <Title value={name} />
       <p class="facts">A folder: all keys that begin with this.</p>
-      <Trouble error={error} />
-      {step === "counts" && <p role="status">{many(count, "key")} so far …</p>}
+      <ErrorBanner error={error} />
+      {step === "counts" && <p role="status">{pluralize(count, "key")} so far …</p>}
       {step === "asks" && (
         <div class="banner" role="status">
           <p>
-            <b>This deletes {many(count, "key")}.</b> Programs will no longer find them. You can put them back later,
-            until the history is compacted. But keys on a lease do not come back.
+            <b>This deletes {pluralize(count, "key")}.</b> Programs will no longer find them. You can put them back
+            later, until the history is compacted. But keys on a lease do not come back.
           </p>
           <button type="button" class="danger" onClick={() => go(true)}>
-            Delete {many(count, "key")}
+            Delete {pluralize(count, "key")}
           </button>
           <button type="button" onClick={() => setStep("idle")}>
             Keep them
@@ -201,12 +217,12 @@ export function Folder({ name, changed }: FolderProps) {
       )}
       {(step === "deletes" || step === "done") && (
         <p role="status">
-          {many(count, "key")} {count === 1 ? "is" : "are"} deleted{step === "deletes" ? " …" : "."}
+          {pluralize(count, "key")} {count === 1 ? "is" : "are"} deleted{step === "deletes" ? " …" : "."}
         </p>
       )}
       {back !== undefined && (
         <p role="status">
-          {`${areBack(back)}${step === "writes" ? " …" : "."}`}
+          {`${restoredText(back)}${step === "writes" ? " …" : "."}`}
           {step === "idle" && back < count && " The others were on a lease, or exist again."}
         </p>
       )}
@@ -232,25 +248,29 @@ interface PastFolderProps extends FolderProps {
 
 export function PastFolder({ name, revision, changed, restored }: PastFolderProps) {
   const { mayWrite } = useSession();
-  const [found, setFound] = useState<typeof NOTHING>();
+  const [found, setFound] = useState<typeof ZERO_COUNTS>();
   const [step, setStep] = useState<"idle" | "looks" | "found" | "writes">("idle");
   /** How many keys were restored since the last search. */
   const [back, setBack] = useState<number>();
-  const { error, run, place, work } = useWork({ name, changed }, () => {
+  const { error, run, place, work } = useFolderContext({ name, changed }, () => {
     // Some keys may have been restored already.
     setFound(undefined);
     setStep("idle");
   });
 
-  const look = (): Promise<void> =>
+  const findRestorable = (): Promise<void> =>
     run(async () => {
       setStep("looks");
       setBack(undefined);
-      let so = NOTHING;
-      for await (const { looked, gone } of goneOf(work, { revision })) {
+      let totals = ZERO_COUNTS;
+      for await (const { scanned, gone } of findDeleted(work, { revision })) {
         const free = (await unleased(work, gone, revision, true)).length;
-        so = { looked: so.looked + looked, gone: so.gone + free, leased: so.leased + gone.length - free };
-        setFound(so);
+        totals = {
+          scanned: totals.scanned + scanned,
+          gone: totals.gone + free,
+          leased: totals.leased + gone.length - free,
+        };
+        setFound(totals);
       }
       setStep("found");
     });
@@ -259,34 +279,34 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
       setStep("writes");
       const count = await restore(work, [{ revision }], setBack);
       deletions.delete(toAddress(name));
-      restored(areBack(count));
+      restored(restoredText(count));
     });
 
   return (
     <div class="one" ref={place}>
       <Title value={name} />
-      <p class="facts">The folder at revision {grouped(revision)}</p>
-      <Trouble error={error} />
+      <p class="facts">The folder at revision {formatCount(revision)}</p>
+      <ErrorBanner error={error} />
       {step === "idle" && (
-        <button type="button" onClick={look}>
+        <button type="button" onClick={findRestorable}>
           Find what is gone
         </button>
       )}
       {found !== undefined && (
         <p>
-          {grouped(found.gone)} of {many(found.looked, "key")} {found.gone === 1 ? "is" : "are"} gone.
-          {found.leased > 0 && ` ${many(found.leased, "more")} ended with a lease, and cannot come back.`}
+          {formatCount(found.gone)} of {pluralize(found.scanned, "key")} {found.gone === 1 ? "is" : "are"} gone.
+          {found.leased > 0 && ` ${pluralize(found.leased, "more")} ended with a lease, and cannot come back.`}
         </p>
       )}
       {step === "found" && found!.gone > 0 && mayWrite() && (
         <>
           <button type="button" class="main" onClick={write}>
-            Put back {many(found!.gone, "key")}
+            Put back {pluralize(found!.gone, "key")}
           </button>
           <p class="soft small">Keys that exist now stay as they are.</p>
         </>
       )}
-      {back !== undefined && <p role="status">{`${areBack(back)}${step === "writes" ? " …" : "."}`}</p>}
+      {back !== undefined && <p role="status">{`${restoredText(back)}${step === "writes" ? " …" : "."}`}</p>}
     </div>
   );
 }

@@ -1,10 +1,10 @@
 /** The list of health issues, the most severe first, each with a command that helps. */
 import { useRef, useState } from "preact/hooks";
-import type { Finding } from "../health/checks.ts";
+import type { HealthIssue } from "../health/checks.ts";
 import { useSession } from "./session.tsx";
 
 /** An issue that several members have is shown once, with their names. */
-export function Findings({ found }: { readonly found: readonly Finding[] }) {
+export function HealthIssues({ found }: { readonly found: readonly HealthIssue[] }) {
   const { isEtcd } = useSession();
   const groups = [...new Set(found.map(({ id }) => id))].map((id) => found.filter((each) => each.id === id));
   return (
@@ -34,7 +34,7 @@ export function Findings({ found }: { readonly found: readonly Finding[] }) {
 }
 
 /** Capitalizes the text, unless it begins with a member's name. */
-export const sentence = ({ text, member }: Finding): string =>
+export const sentence = ({ text, member }: HealthIssue): string =>
   `${member !== undefined && text.startsWith(member) ? text : text[0]!.toUpperCase() + text.slice(1)}.`;
 
 export function Command({ text, on = "" }: { readonly text: string; readonly on?: string }) {

@@ -15,7 +15,7 @@ export function isJson(text: string): boolean {
 }
 
 /** Pretty-prints valid JSON. If `hide` returns a text for a field or for a value, that text is shown instead. */
-export function layOut(
+export function prettyPrint(
   text: string,
   hide: (token: string, isName: boolean) => string | undefined = () => undefined,
 ): string {
@@ -80,46 +80,49 @@ export function onOneLine(text: string, gap: Gap): string {
 export const gapOf = (text: string): Gap | undefined =>
   text.includes("\n") ? undefined : GAPS.find((gap) => onOneLine(text, gap) === text);
 
-export interface Mistake {
+export interface JsonSyntaxError {
   readonly at: number;
-  readonly wants: string;
+  readonly expected: string;
 }
 
 const PART =
   /\s*(?:("(?:[^"\\\p{Cc}]|\\(?:["\\/bfnrt]|u[\da-fA-F]{4}))*")|(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.])|([[\]{},:]))/uy;
 
 /** Finds the first syntax error. Browsers report its position in different ways, and some not at all. */
-export function mistakeIn(text: string): Mistake | undefined {
+export function findSyntaxError(text: string): JsonSyntaxError | undefined {
   /** A stack of the closing brackets that are still expected. */
   const open: string[] = [];
-  let wants = "a value";
+  let expected = "a value";
   let isFirst = false;
   for (let at = 0; ; at = PART.lastIndex) {
     PART.lastIndex = at;
     const [, string, value = string, sign = ""] = PART.exec(text) ?? [];
     const end = open.at(-1);
-    const isEnd = sign !== "" && sign === end && (wants === "a comma" || isFirst);
+    const isEnd = sign !== "" && sign === end && (expected === "a comma" || isFirst);
     isFirst = false;
     if (isEnd) open.pop();
-    else if (wants === "a value" && (sign === "{" || sign === "[")) {
+    else if (expected === "a value" && (sign === "{" || sign === "[")) {
       open.push(sign === "{" ? "}" : "]");
-      wants = sign === "{" ? "a name in quotes" : "a value";
+      expected = sign === "{" ? "a name in quotes" : "a value";
       isFirst = true;
       continue;
-    } else if (wants === "a name in quotes" && string !== undefined) {
-      wants = "a colon";
+    } else if (expected === "a name in quotes" && string !== undefined) {
+      expected = "a colon";
       continue;
-    } else if ((wants === "a colon" && sign === ":") || (wants === "a comma" && sign === "," && end !== undefined)) {
-      wants = sign === ":" || end === "]" ? "a value" : "a name in quotes";
+    } else if (
+      (expected === "a colon" && sign === ":") ||
+      (expected === "a comma" && sign === "," && end !== undefined)
+    ) {
+      expected = sign === ":" || end === "]" ? "a value" : "a name in quotes";
       continue;
-    } else if (wants !== "a value" || value === undefined) {
-      if (sign !== "" && sign === end && text[at - 1] === ",") return { at: at - 1, wants: "no comma" };
+    } else if (expected !== "a value" || value === undefined) {
+      if (sign !== "" && sign === end && text[at - 1] === ",") return { at: at - 1, expected: "no comma" };
       const next = at + text.slice(at).search(/\S|$/);
-      if (wants === "the end" && next === text.length) return undefined;
+      if (expected === "the end" && next === text.length) return undefined;
       // A missing comma or colon is reported on the previous line.
-      const isBefore = /^a co/.test(wants) && text.slice(at, next).includes("\n");
-      return { at: isBefore ? at : next, wants: wants === "a comma" ? `a comma or ${end}` : wants };
+      const isBefore = /^a co/.test(expected) && text.slice(at, next).includes("\n");
+      return { at: isBefore ? at : next, expected: expected === "a comma" ? `a comma or ${end}` : expected };
     }
-    wants = open.length === 0 ? "the end" : "a comma";
+    expected = open.length === 0 ? "the end" : "a comma";
   }
 }

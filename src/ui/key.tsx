@@ -9,16 +9,26 @@ import { Difference } from "./diff.tsx";
 import { draftOf, Editor, useDraft } from "./editor.tsx";
 import { Command } from "./health-issues.tsx";
 import type { Revisions } from "./revision-picker.tsx";
-import { type Moment, timeOf } from "./revision-times.ts";
-import { persist, Trouble, useFocus, useSession } from "./session.tsx";
-import { BYTES_MAX, bytes, grouped, hex, keyName, many, readable, shown, toAddress } from "./text.ts";
+import { type RevisionSample, timeOf } from "./revision-times.ts";
+import { ErrorBanner, retryUntilDone, useFocus, useSession } from "./session.tsx";
+import {
+  bytes,
+  displayValue,
+  formatCount,
+  hex,
+  keyName,
+  MAX_SHOWN_BYTES,
+  pluralize,
+  readable,
+  toAddress,
+} from "./text.ts";
 
 /** The view loads and renders this many versions at first, and this many more per click. */
-const VERSIONS_AT_ONCE = 10;
+const VERSIONS_PER_PAGE = 10;
 /** While the view watches a key, it keeps at most this many versions. */
-const VERSIONS_MAX = 100;
+const MAX_VERSIONS = 100;
 /** The view shows at most this many characters of a value. */
-const LETTERS_MAX = 65_536;
+const MAX_SHOWN_CHARS = 65_536;
 
 /** Quotes a word for a shell. */
 const quoted = (word: string): string => (/^[\w./:@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
@@ -32,7 +42,7 @@ interface KeyDetails {
   readonly more: () => Promise<void>;
 }
 
-interface Reading {
+interface ReadContext {
   readonly isEtcd: boolean;
   /** The member has no leader, so only serializable reads work. */
   readonly serializable: boolean;
@@ -40,7 +50,7 @@ interface Reading {
 }
 
 /** Reads the key and its recent history, and then watches the key. */
-async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (known: KeyDetails) => void) {
+async function watchKey(client: Client, key: Uint8Array, reading: ReadContext, notify: (known: KeyDetails) => void) {
   const { isEtcd, serializable, signal } = reading;
   const { header, kvs } = await client.get(key, { serializable, signal });
   let [kv] = kvs;
@@ -48,17 +58,17 @@ async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (
   const more = async (newest = history.at(-1)?.prevKv): Promise<void> => {
     const older = await versionsOf(client, newest, reading);
     history = [...history, ...older];
-    tell({ kv, history, more });
+    notify({ kv, history, more });
   };
-  tell({ kv, history, more });
+  notify({ kv, history, more });
   let startRevision = 1;
   // A watch from a past revision reads all versions of the key, and on a real etcd all changes of all keys.
-  if (isEtcd || (kv?.version ?? 0) > VERSIONS_AT_ONCE) {
+  if (isEtcd || (kv?.version ?? 0) > VERSIONS_PER_PAGE) {
     await more(kv);
     startRevision = header.revision + 1;
   } else {
     const deletion = await deletionOf(client, key, header.revision, reading);
-    if (deletion?.prevKv !== undefined && deletion.prevKv.version > VERSIONS_AT_ONCE) {
+    if (deletion?.prevKv !== undefined && deletion.prevKv.version > VERSIONS_PER_PAGE) {
       await more(kv);
       history = [...history, deletion];
       await more();
@@ -69,12 +79,12 @@ async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (
     try {
       const options = { startRevision, prevKv: true, requireLeader: !serializable, signal };
       for await (const { events } of client.watch(key, options)) {
-        history = [...[...events].reverse(), ...history].slice(0, VERSIONS_MAX);
+        history = [...[...events].reverse(), ...history].slice(0, MAX_VERSIONS);
         const [newest] = history;
         if (newest !== undefined && newest.kv.modRevision >= (kv?.modRevision ?? 0)) {
           kv = newest.type === "put" ? newest.kv : undefined;
         }
-        tell({ kv, history, more });
+        notify({ kv, history, more });
       }
       return;
     } catch (error) {
@@ -88,7 +98,7 @@ async function follow(client: Client, key: Uint8Array, reading: Reading, tell: (
  * The last deletion of a key, up to revision `last`. The watch filters out puts, so the member does not send all
  * earlier versions.
  */
-async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: Reading) {
+async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: ReadContext) {
   let deletion: WatchEvent | undefined;
   for (let startRevision = 1; ; ) {
     try {
@@ -114,9 +124,9 @@ async function deletionOf(client: Client, key: Uint8Array, last: number, { seria
 }
 
 /** Reads the next older versions of a key one by one, at most back to its creation. */
-async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { serializable, signal }: Reading) {
+async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { serializable, signal }: ReadContext) {
   const events: WatchEvent[] = [];
-  for (let kv = newest; kv !== undefined && events.length < VERSIONS_AT_ONCE; ) {
+  for (let kv = newest; kv !== undefined && events.length < VERSIONS_PER_PAGE; ) {
     let prevKv: StoredKeyValue | undefined;
     if (kv.version > 1) {
       try {
@@ -157,14 +167,14 @@ interface KeyViewProps {
 
 export function KeyView({ name: key, past, revisions, changed, restored }: KeyViewProps) {
   const { moments = [], ownCommand } = revisions ?? {};
-  const { client, mayWrite, isOld, isHushed, isEtcd } = useSession();
+  const { client, mayWrite, isStale: isOld, isMasked, isEtcd } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
   /** The error from reading the key. The view keeps retrying. */
-  const [trouble, setTrouble] = useState<Error>();
+  const [readError, setReadError] = useState<Error>();
   const [isWriting, setWriting] = useState(false);
-  const [asksDelete, setAsksDelete] = useState(false);
+  const [confirmingDelete, setConfirmingDelete] = useState(false);
   const [reveals, setReveals] = useState(false);
   const [form, setForm] = useState<"text" | "bytes">("text");
   const [draft, setDraft] = useDraft(toAddress(key));
@@ -172,25 +182,25 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   useFocus(place, "textarea, [aria-label=Value] .bar > button");
 
   useEffect(() => {
-    const over = new AbortController();
-    const tell = (now: KeyDetails): void => {
+    const unmounted = new AbortController();
+    const notify = (now: KeyDetails): void => {
       setKnown(now);
-      setTrouble(undefined);
+      setReadError(undefined);
     };
-    const reading = { isEtcd, serializable: isOld, signal: over.signal };
-    void persist(() => follow(client, key, reading, tell), over.signal, setTrouble);
-    return () => over.abort();
+    const reading = { isEtcd, serializable: isOld, signal: unmounted.signal };
+    void retryUntilDone(() => watchKey(client, key, reading, notify), unmounted.signal, setReadError);
+    return () => unmounted.abort();
   }, [client, isOld]);
   useEffect(() => {
-    const over = new AbortController();
+    const unmounted = new AbortController();
     setOld(undefined);
     if (past !== undefined) {
-      client.get(key, { revision: past, serializable: isOld, signal: over.signal }).then(
+      client.get(key, { revision: past, serializable: isOld, signal: unmounted.signal }).then(
         ({ kvs: [kv] }) => setOld({ kv }),
-        (reason: Error) => over.signal.aborted || setError(reason),
+        (reason: Error) => unmounted.signal.aborted || setError(reason),
       );
     }
-    return () => over.abort();
+    return () => unmounted.abort();
   }, [client, past, isOld]);
 
   const newest = known?.kv;
@@ -221,22 +231,22 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     return (
       <div class="one">
         <Title value={key} />
-        <Trouble error={trouble ?? error} />
-        {(trouble ?? error) === undefined && <p class="soft">Reading …</p>}
+        <ErrorBanner error={readError ?? error} />
+        {(readError ?? error) === undefined && <p class="soft">Reading …</p>}
       </div>
     );
   }
   return (
     <div class="one" ref={place}>
       <Title value={key} />
-      <Facts name={key} kv={kv} past={past} moments={moments} />
+      <KeyMetadata name={key} kv={kv} past={past} moments={moments} />
       {kv !== undefined && past === undefined && readable(key) !== undefined && (
         <details class="soft">
           <summary>In a terminal</summary>
           <Command text={`${ownCommand ?? "quorate"} get ${quoted(keyName(key))} --endpoints ${location.host}`} />
         </details>
       )}
-      <Trouble error={trouble ?? error} />
+      <ErrorBanner error={readError ?? error} />
       <div class="pair">
         <section aria-label="Value">
           <div class="bar">
@@ -259,8 +269,8 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
                 {newest === undefined ? "Create" : "Edit"}
               </button>
             )}
-            {draft === undefined && mayEdit && past === undefined && newest !== undefined && !asksDelete && (
-              <button type="button" onClick={() => setAsksDelete(true)}>
+            {draft === undefined && mayEdit && past === undefined && newest !== undefined && !confirmingDelete && (
+              <button type="button" onClick={() => setConfirmingDelete(true)}>
                 Delete
               </button>
             )}
@@ -270,18 +280,18 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               </button>
             )}
           </div>
-          {asksDelete && newest !== undefined && (
+          {confirmingDelete && newest !== undefined && (
             <p class="banner" role="status">
               Programs will no longer find this key. You can put it back later, until its history is compacted.{" "}
               <button
                 type="button"
                 onClick={async () => {
-                  if (await write(undefined)) setAsksDelete(false);
+                  if (await write(undefined)) setConfirmingDelete(false);
                 }}
               >
                 Delete this key
               </button>
-              <button type="button" onClick={() => setAsksDelete(false)}>
+              <button type="button" onClick={() => setConfirmingDelete(false)}>
                 Keep it
               </button>
             </p>
@@ -300,8 +310,8 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             <Value
               kv={kv}
               form={form}
-              reveals={reveals && !isHushed}
-              isHushed={isHushed}
+              reveals={reveals && !isMasked}
+              isMasked={isMasked}
               toggle={() => setReveals(!reveals)}
             />
           )}
@@ -313,9 +323,9 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
           <History
             known={known}
             moments={moments}
-            reveals={reveals && !isHushed}
-            putBack={mayEdit ? write : undefined}
-            tell={setError}
+            reveals={reveals && !isMasked}
+            restore={mayEdit ? write : undefined}
+            notify={setError}
           />
         </section>
       </div>
@@ -334,12 +344,12 @@ export function Title({ value }: { readonly value: Uint8Array }) {
   );
 }
 
-interface FactsProps extends Pick<KeyViewProps, "name" | "past"> {
-  readonly moments: readonly Moment[];
+interface KeyMetadataProps extends Pick<KeyViewProps, "name" | "past"> {
+  readonly moments: readonly RevisionSample[];
   readonly kv: StoredKeyValue | undefined;
 }
 
-function Facts({ name, kv, past, moments }: FactsProps) {
+function KeyMetadata({ name, kv, past, moments }: KeyMetadataProps) {
   if (kv === undefined)
     return (
       <p class="facts">
@@ -352,10 +362,10 @@ function Facts({ name, kv, past, moments }: FactsProps) {
   return (
     <p class="facts">
       <span>
-        version <b>{grouped(kv.version)}</b>
+        version <b>{formatCount(kv.version)}</b>
       </span>
       <span>
-        revision <b>{grouped(kv.modRevision)}</b>
+        revision <b>{formatCount(kv.modRevision)}</b>
       </span>
       <span>{timeOf(moments, kv.modRevision)}</span>
       <span>
@@ -378,27 +388,31 @@ interface ValueProps {
   readonly kv: StoredKeyValue | undefined;
   readonly form: "text" | "bytes";
   readonly reveals: boolean;
-  readonly isHushed: boolean;
+  readonly isMasked: boolean;
   readonly toggle: () => void;
 }
 
-function Value({ kv, form, reveals, isHushed, toggle }: ValueProps) {
+function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
   if (kv === undefined) return <pre class="soft">no value</pre>;
-  const value = shown(kv.key, kv.value, reveals);
-  const isBytes = (form === "bytes" && !value.isHushed) || readable(kv.value) === undefined;
-  const text = isHushed ? "••••••••" : isBytes && !value.isHushed ? hex(kv.value.subarray(0, BYTES_MAX)) : value.text;
-  const [most, all] = isBytes ? [BYTES_MAX, kv.value.length] : [LETTERS_MAX, text.length];
+  const value = displayValue(kv.key, kv.value, reveals);
+  const isBytes = (form === "bytes" && !value.isMasked) || readable(kv.value) === undefined;
+  const text = isMasked
+    ? "••••••••"
+    : isBytes && !value.isMasked
+      ? hex(kv.value.subarray(0, MAX_SHOWN_BYTES))
+      : value.text;
+  const [most, all] = isBytes ? [MAX_SHOWN_BYTES, kv.value.length] : [MAX_SHOWN_CHARS, text.length];
   return (
     <>
       <pre tabIndex={0} aria-label="The value">
-        {text.slice(0, LETTERS_MAX) || " "}
+        {text.slice(0, MAX_SHOWN_CHARS) || " "}
       </pre>
-      {all > most && !isHushed && (
+      {all > most && !isMasked && (
         <p class="soft small">
-          These are only the first {grouped(most)} of {many(all, isBytes ? "byte" : "letter")}.
+          These are only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "letter")}.
         </p>
       )}
-      {(value.isHushed || reveals) && !isHushed && (
+      {(value.isMasked || reveals) && !isMasked && (
         <button type="button" class="link" onClick={toggle}>
           {reveals ? "Hide what is secret" : "Show what is hidden"}
         </button>
@@ -409,23 +423,23 @@ function Value({ kv, form, reveals, isHushed, toggle }: ValueProps) {
 
 interface HistoryProps {
   readonly known: KeyDetails;
-  readonly moments: readonly Moment[];
+  readonly moments: readonly RevisionSample[];
   readonly reveals: boolean;
-  readonly putBack: ((value: Uint8Array) => void) | undefined;
-  readonly tell: (error: Error) => void;
+  readonly restore: ((value: Uint8Array) => void) | undefined;
+  readonly notify: (error: Error) => void;
 }
 
-function History({ known: { history, kv, more }, moments, reveals, putBack, tell }: HistoryProps) {
-  const { isHushed } = useSession();
-  const [drawn, setDrawn] = useState(VERSIONS_AT_ONCE);
+function History({ known: { history, kv, more }, moments, reveals, restore: putBack, notify: tell }: HistoryProps) {
+  const { isMasked } = useSession();
+  const [drawn, setDrawn] = useState(VERSIONS_PER_PAGE);
   const text = (of: StoredKeyValue | undefined): string =>
-    of === undefined ? "" : shown(of.key, of.value, reveals).text;
+    of === undefined ? "" : displayValue(of.key, of.value, reveals).text;
   const last = history.at(-1);
   const [isReading, setReading] = useState(false);
   const showMore = async (): Promise<void> => {
     setReading(true);
-    if (history.length < drawn + VERSIONS_AT_ONCE) await more().catch(tell);
-    setDrawn(drawn + VERSIONS_AT_ONCE);
+    if (history.length < drawn + VERSIONS_PER_PAGE) await more().catch(tell);
+    setDrawn(drawn + VERSIONS_PER_PAGE);
     setReading(false);
   };
   return (
@@ -444,7 +458,9 @@ function History({ known: { history, kv, more }, moments, reveals, putBack, tell
                     : `version ${now.version}`}
               </b>
               <span class="soft">
-                {[timeOf(moments, now.modRevision), `revision ${grouped(now.modRevision)}`].filter(Boolean).join(", ")}
+                {[timeOf(moments, now.modRevision), `revision ${formatCount(now.modRevision)}`]
+                  .filter(Boolean)
+                  .join(", ")}
               </span>
               {putBack !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
                 <button type="button" class="link" onClick={() => putBack(now.value)}>
@@ -452,7 +468,7 @@ function History({ known: { history, kv, more }, moments, reveals, putBack, tell
                 </button>
               )}
             </div>
-            {!isHushed && (
+            {!isMasked && (
               <Difference
                 before={() => text(prevKv)}
                 after={() => text(type === "put" ? now : undefined)}

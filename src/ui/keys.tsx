@@ -4,22 +4,22 @@ import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
 import { deletions, Folder, PastFolder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
-import { goToKey, useChoice } from "./location.ts";
-import { Old, type Revisions, TimeField, useRevisions } from "./revision-picker.tsx";
+import { goToKey, useQueryParam } from "./location.ts";
+import { type Revisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
-import { type Found, useSearch } from "./search.ts";
-import { SessionContext, Trouble, useAnswer, useFocus, useSession } from "./session.tsx";
-import { fromAddress, grouped, keyName, many, toAddress } from "./text.ts";
+import { type SearchResult, useSearch } from "./search.ts";
+import { ErrorBanner, SessionContext, useFocus, useQuery, useSession } from "./session.tsx";
+import { formatCount, fromAddress, keyName, pluralize, toAddress } from "./text.ts";
 
-type Level = Awaited<ReturnType<Client["children"]>>;
+type Children = Awaited<ReturnType<Client["children"]>>;
 type ChildrenOptions = NonNullable<Parameters<Client["children"]>[1]>;
 
-const SCREEN = 200;
+const PAGE_ENTRIES = 200;
 
 /** The height of each row in pixels. The tree is virtualized: it renders only the visible rows. */
 const ROW_HEIGHT = 27;
 /** The tree also renders this many rows above and below the viewport, for fast scrolling. */
-const SPARE_ROWS = 10;
+const OVERSCAN_ROWS = 10;
 
 interface KeyRow {
   readonly key: Uint8Array;
@@ -33,7 +33,7 @@ interface KeyRow {
    * rendered.
    */
   readonly place: number;
-  readonly places: number;
+  readonly siblingCount: number;
 }
 
 /** The address of a folder or key is also its id in maps and in the DOM. */
@@ -43,7 +43,12 @@ const name = toAddress;
 type OpenFolders = ReadonlyMap<string, number>;
 
 /** Reads `count` entries. The member returns at most 1,000 per response. */
-async function readLevel(client: Client, folder: Uint8Array, count: number, options: ChildrenOptions): Promise<Level> {
+async function readChildren(
+  client: Client,
+  folder: Uint8Array,
+  count: number,
+  options: ChildrenOptions,
+): Promise<Children> {
   let level = await client.children(folder, { limit: count, ...options });
   const entries = [...level.entries];
   while (level.more && entries.length < count) {
@@ -56,9 +61,9 @@ async function readLevel(client: Client, folder: Uint8Array, count: number, opti
 
 /** Reads the children of all open folders. */
 async function readTree(client: Client, root: string, open: OpenFolders, options: ChildrenOptions) {
-  const levels = new Map<string, Level>();
+  const levels = new Map<string, Children>();
   const read = async (folder: string): Promise<void> => {
-    const level = await readLevel(client, fromAddress(folder), open.get(folder) ?? SCREEN, options);
+    const level = await readChildren(client, fromAddress(folder), open.get(folder) ?? PAGE_ENTRIES, options);
     levels.set(folder, level);
     const inner = level.entries.filter(({ key, isFolder }) => isFolder && open.has(name(key)));
     await Promise.all(inner.map(({ key }) => read(name(key))));
@@ -67,21 +72,23 @@ async function readTree(client: Client, root: string, open: OpenFolders, options
   return levels;
 }
 
-function rowsOf(levels: ReadonlyMap<string, Level>, folder: string, depth = 0): KeyRow[] {
+function rowsOf(levels: ReadonlyMap<string, Children>, folder: string, depth = 0): KeyRow[] {
   const level = levels.get(folder);
   if (level === undefined) return [];
   const prefix = fromAddress(folder);
   const hidden = depth === 0 ? 0 : prefix.length;
-  const places = level.entries.length + Number(level.more);
+  const siblingCount = level.entries.length + Number(level.more);
   const rows = level.entries.flatMap(({ key, isFolder, count }, i): KeyRow[] => {
-    const row = { key, depth, hidden, count, place: i + 1, places };
+    const row = { key, depth, hidden, count, place: i + 1, siblingCount: siblingCount };
     return isFolder ? [{ ...row, kind: "folder" }, ...rowsOf(levels, name(key), depth + 1)] : [{ ...row, kind: "key" }];
   });
-  return level.more ? [...rows, { key: prefix, depth, kind: "more", hidden, count: 0, place: places, places }] : rows;
+  return level.more
+    ? [...rows, { key: prefix, depth, kind: "more", hidden, count: 0, place: siblingCount, siblingCount }]
+    : rows;
 }
 
 const rowOf = (key: Uint8Array, i: number, all: readonly Uint8Array[]): KeyRow => ({
-  ...{ key, depth: 0, kind: "key", hidden: 0, count: 0, place: i + 1, places: all.length },
+  ...{ key, depth: 0, kind: "key", hidden: 0, count: 0, place: i + 1, siblingCount: all.length },
 });
 
 /** The address of a folder ends in `*`. In the address of a key, this would be `%2a`. */
@@ -96,7 +103,7 @@ function labelOf({ key, kind, hidden }: KeyRow): string {
 /** The ancestor folders of a key or folder. They are expanded if the URL names it. */
 function parentsOf(address: string): OpenFolders {
   const slashes = [...address.replace(/[^/]*\/\*$/, "").matchAll(/\//g)];
-  return new Map(slashes.map(({ index }) => [address.slice(0, index + 1), SCREEN]));
+  return new Map(slashes.map(({ index }) => [address.slice(0, index + 1), PAGE_ENTRIES]));
 }
 
 export function Keys({ address }: { readonly address: string }) {
@@ -105,23 +112,23 @@ export function Keys({ address }: { readonly address: string }) {
   /** The revision of the latest change that was made here. The view shows it at once. */
   const [own, changed] = useState(0);
   const revisions = useMemo(() => known && { ...known, last: Math.max(known.last, own) }, [known, own]);
-  const [at, setAt] = useChoice("at");
+  const [at, setAt] = useQueryParam("at");
   /** The slider's position while the user drags it. */
   const [dragged, setDragged] = useState<number>();
   const chosen = dragged ?? (Number(at) || undefined);
   const past = chosen === revisions?.last ? undefined : chosen;
   /** The message about the last restore. After a restore, the view returns to the current revision. */
-  const [news, setNews] = useState("");
-  useEffect(() => setNews(""), [address]);
+  const [notice, setNotice] = useState("");
+  useEffect(() => setNotice(""), [address]);
   const choose = (to: number | undefined, what = ""): void => {
     setDragged(undefined);
-    setNews(what);
+    setNotice(what);
     setAt(String(to ?? ""));
   };
-  const hear = { changed, restored: (what: string): void => choose(undefined, what) };
-  const isOld = revisions?.isOld === true;
+  const callbacks = { changed, restored: (what: string): void => choose(undefined, what) };
+  const isOld = revisions?.isStale === true;
   const here = useMemo(
-    () => (isOld ? { ...session, isOld, mayWrite: () => false } : session),
+    () => (isOld ? { ...session, isStale: isOld, mayWrite: () => false } : session),
     [isOld, ...Object.values(session)],
   );
   const isFolder = address.endsWith("*");
@@ -129,19 +136,26 @@ export function Keys({ address }: { readonly address: string }) {
   return (
     <SessionContext.Provider value={here}>
       <h1 class="unseen">Keys</h1>
-      <Past name={keyName(key)} revision={past} revisions={revisions} news={news} drag={setDragged} choose={choose} />
-      <Trouble error={error} />
-      {isOld && <Old />}
+      <RevisionPicker
+        name={keyName(key)}
+        revision={past}
+        revisions={revisions}
+        notice={notice}
+        drag={setDragged}
+        choose={choose}
+      />
+      <ErrorBanner error={error} />
+      {isOld && <StaleBanner />}
       <div class={past === undefined ? "sheet keys" : "sheet keys past"}>
         <Tree address={address} past={past} revisions={revisions} />
         {address === "" ? (
           <p class="one soft">Choose a key to see its value, and how it has changed.</p>
         ) : !isFolder ? (
-          <KeyView key={address} name={key} past={past} revisions={revisions} {...hear} />
+          <KeyView key={address} name={key} past={past} revisions={revisions} {...callbacks} />
         ) : past === undefined ? (
           <Folder key={address} name={key} changed={changed} />
         ) : (
-          <PastFolder key={`${past} ${address}`} name={key} revision={past} {...hear} />
+          <PastFolder key={`${past} ${address}`} name={key} revision={past} {...callbacks} />
         )}
       </div>
     </SessionContext.Provider>
@@ -155,8 +169,8 @@ interface TreeProps {
 }
 
 function Tree({ address, past, revisions }: TreeProps) {
-  const { client, mayWrite, isOld } = useSession();
-  const [part, setPart] = useChoice("find");
+  const { client, mayWrite, isStale: isOld } = useSession();
+  const [part, setPart] = useQueryParam("find");
   const root = name(encodeUtf8(part));
   const [open, setOpen] = useState<OpenFolders>(() => parentsOf(address));
   // The address may have changed through a link or the search. Then expand the key's ancestors.
@@ -166,7 +180,7 @@ function Tree({ address, past, revisions }: TreeProps) {
   const newest = revisions?.last;
   const revision = past ?? newest;
   // The tree is reloaded only when something has changed.
-  const { answer, error } = useAnswer(
+  const { response, error } = useQuery(
     async (_, signal) =>
       revision === undefined
         ? undefined
@@ -179,14 +193,14 @@ function Tree({ address, past, revisions }: TreeProps) {
   );
   const found = useSearch(part, past);
   const rows = useMemo(
-    () => [...(answer === undefined ? [] : rowsOf(answer, root)), ...(found?.keys ?? []).map(rowOf)],
-    [answer, root, found],
+    () => [...(response === undefined ? [] : rowsOf(response, root)), ...(found?.keys ?? []).map(rowOf)],
+    [response, root, found],
   );
 
   const toggle = ({ key, kind }: KeyRow, isOpen = !open.has(name(key))): void => {
     const next = new Map(open);
-    if (kind === "more") next.set(name(key), 2 * (open.get(name(key)) ?? SCREEN));
-    else if (isOpen) next.set(name(key), SCREEN);
+    if (kind === "more") next.set(name(key), 2 * (open.get(name(key)) ?? PAGE_ENTRIES));
+    else if (isOpen) next.set(name(key), PAGE_ENTRIES);
     else next.delete(name(key));
     setOpen(next);
   };
@@ -242,8 +256,8 @@ function Tree({ address, past, revisions }: TreeProps) {
       tree.current!.scrollTop = top + 2 * ROW_HEIGHT - clientHeight;
   }, [at]);
   const [scrolled, setScrolled] = useState(0);
-  const first = Math.max(0, Math.min(scrolled, rows.length) - SPARE_ROWS);
-  const end = Math.min(rows.length, scrolled + Math.ceil(innerHeight / ROW_HEIGHT) + SPARE_ROWS);
+  const first = Math.max(0, Math.min(scrolled, rows.length) - OVERSCAN_ROWS);
+  const end = Math.min(rows.length, scrolled + Math.ceil(innerHeight / ROW_HEIGHT) + OVERSCAN_ROWS);
 
   return (
     <div class="side">
@@ -256,7 +270,7 @@ function Tree({ address, past, revisions }: TreeProps) {
         onInput={({ currentTarget }) => setPart(currentTarget.value)}
         onFocus={({ currentTarget }) => currentTarget.select()}
       />
-      <Trouble error={error} />
+      <ErrorBanner error={error} />
       {mayWrite() && past === undefined && <NewKey folder={address.replace(/[^/]*$/, "")} />}
       {/* The arrow keys move within the tree, so only the tree itself takes the focus. */}
       <ul
@@ -280,7 +294,7 @@ function Tree({ address, past, revisions }: TreeProps) {
               role="treeitem"
               aria-level={row.depth + 1}
               aria-posinset={row.place}
-              aria-setsize={row.places}
+              aria-setsize={row.siblingCount}
               aria-expanded={row.kind === "folder" ? open.has(name(row.key)) : undefined}
               aria-selected={i === chosenAt}
               class={i === at ? "at" : ""}
@@ -306,7 +320,7 @@ function Tree({ address, past, revisions }: TreeProps) {
           {progressOf(found)}
         </p>
       )}
-      {part === "" && answer !== undefined && rows.length === 0 && <p class="soft empty">There is no key.</p>}
+      {part === "" && response !== undefined && rows.length === 0 && <p class="soft empty">There is no key.</p>}
       {[...deletions.keys()].map((folder) => (
         <p key={folder} class="looked">
           You have deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Bring it back</a>
@@ -316,13 +330,13 @@ function Tree({ address, past, revisions }: TreeProps) {
   );
 }
 
-function progressOf(found: Found | undefined): string {
+function progressOf(found: SearchResult | undefined): string {
   if (found === undefined) return "";
-  const { keys, looked, state, error } = found;
+  const { keys, scanned, state, error } = found;
   if (error !== undefined) return "The search has stopped. You see the keys that begin with this.";
-  if (state === "looks") return `Looking: ${many(looked, "name")} so far …`;
+  if (state === "looks") return `Looking: ${pluralize(scanned, "name")} so far …`;
   return state === "done"
-    ? `All ${many(looked, "name")} were searched.`
+    ? `All ${pluralize(scanned, "name")} were searched.`
     : `These are the first ${keys.length}. Type more to find others.`;
 }
 
@@ -358,18 +372,18 @@ function NewKey({ folder }: { readonly folder: string }) {
   );
 }
 
-interface PastProps {
+interface RevisionPickerProps {
   /** The selected key or folder. */
   readonly name: string;
   readonly revision: number | undefined;
   readonly revisions: Revisions | undefined;
-  readonly news: string;
+  readonly notice: string;
   readonly drag: (revision: number) => void;
   readonly choose: (revision: number | undefined) => void;
 }
 
 /** Selects the revision at which the view shows the store, by a slider or by the time of day. */
-function Past({ name, revision, revisions, news, drag, choose }: PastProps) {
+function RevisionPicker({ name, revision, revisions, notice: news, drag, choose }: RevisionPickerProps) {
   const { first, last, moments } = revisions ?? { first: 1, last: 1, moments: [] };
   const at = revision ?? last;
   const limited = (to: number): number | undefined => (to >= last ? undefined : Math.max(first, to));
@@ -403,13 +417,13 @@ function Past({ name, revision, revisions, news, drag, choose }: PastProps) {
       <output>
         {revision === undefined ? (
           <>
-            <b>{news || `The store as ${revisions?.isOld === true ? "this member has it" : "it is now"}`}.</b>{" "}
+            <b>{news || `The store as ${revisions?.isStale === true ? "this member has it" : "it is now"}`}.</b>{" "}
             <span class="soft">{news === "" ? "Drag to see it as it was." : "You see the store as it is now."}</span>
           </>
         ) : (
           <>
             <b>
-              The store {timeOf(moments, revision)}, at revision {grouped(revision)}.
+              The store {timeOf(moments, revision)}, at revision {formatCount(revision)}.
             </b>{" "}
             <a href={`#/changes?${new URLSearchParams({ at: String(revision + 1), find: name })}`}>
               What has changed since

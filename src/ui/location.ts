@@ -2,37 +2,37 @@
 import { useEffect, useState } from "preact/hooks";
 
 /** The view and its key, such as "keys" and "shop/price" for `#/keys/shop/price?at=7`. */
-function place(): readonly [part: string, key: string] {
+function currentRoute(): readonly [part: string, key: string] {
   const [, part = "", key = ""] = /^#\/(\w+)\/?([^?]*)/.exec(location.hash) ?? [];
   return [part, key];
 }
 
-export function usePlace(): readonly [part: string, key: string] {
-  const [now, setNow] = useState(place);
+export function useRoute(): readonly [part: string, key: string] {
+  const [now, setNow] = useState(currentRoute);
   useEffect(() => {
-    const changed = (): void => setNow(place());
+    const changed = (): void => setNow(currentRoute());
     addEventListener("hashchange", changed);
     return () => removeEventListener("hashchange", changed);
   }, []);
   return now;
 }
 
-const choices = (): URLSearchParams => new URLSearchParams(location.hash.split("?")[1]);
+const queryParams = (): URLSearchParams => new URLSearchParams(location.hash.split("?")[1]);
 
 /** A query parameter of the route, such as a revision. It is "" if absent. */
-export function useChoice(name: string): readonly [string, (value: string) => void] {
+export function useQueryParam(name: string): readonly [string, (value: string) => void] {
   const choose = (value: string): void => {
-    const all = choices();
+    const all = queryParams();
     if (value === "") all.delete(name);
     else all.set(name, value);
     // Replace the history entry, so that "Back" leads to the previous key, not to the previous letter of a search.
     location.replace(`${location.hash.split("?")[0] || "#/"}${String(all) && `?${all}`}`);
   };
-  return [choices().get(name) ?? "", choose];
+  return [queryParams().get(name) ?? "", choose];
 }
 
 /** Navigates to another key, and keeps the query parameters. */
 export function goToKey(address: string): void {
-  const all = String(choices());
+  const all = String(queryParams());
   location.hash = `#/keys/${address}${all && `?${all}`}`;
 }

@@ -2,19 +2,19 @@
 import { useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import { useMoments } from "./revision-picker.tsx";
+import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
-import { type PageSession, Trouble, useAnswer, useSession } from "./session.tsx";
-import { duration, grouped, keyName, many, short, shown, toAddress } from "./text.ts";
+import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
+import { displayValue, duration, formatCount, keyName, pluralize, toAddress, truncate } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 /** Longer for a real etcd, where the view sends one request per lease. */
 const ETCD_REFRESH_MS = 10_000;
 /** While the member knows no leader, it responds only when this timeout expires. */
-const LEADERLESS_MS = 1_000;
-const QUEUES_MAX = 50;
-const LEASES_MAX = 50;
-const WAITERS_MAX = 20;
+const NO_LEADER_TIMEOUT_MS = 1_000;
+const MAX_QUEUES = 50;
+const MAX_LEASES = 50;
+const MAX_WAITERS = 20;
 
 interface QueuedSession {
   readonly who: string;
@@ -30,7 +30,7 @@ interface Queue {
   readonly token: number;
   /** The revision at which the holder acquired the lock, unless that history is compacted. */
   readonly since: number | undefined;
-  readonly places: readonly QueuedSession[];
+  readonly contenders: readonly QueuedSession[];
   readonly count: number;
 }
 
@@ -38,7 +38,7 @@ interface Queue {
 const suffix = (lease: bigint): string => `/${BigInt.asUintN(64, lease).toString(16)}`;
 
 /** A user may see its own key in a queue without permission to read the whole queue. */
-function unlessRefused(error: unknown): undefined {
+function ignorePermissionDenied(error: unknown): undefined {
   if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
 }
 
@@ -64,8 +64,8 @@ async function heldSince(client: Client, name: Uint8Array, token: number, signal
 }
 
 /** `known` has the queues of the last response. */
-async function read(client: Client, { isEtcd, leader }: PageSession, known: readonly Queue[], signal: AbortSignal) {
-  const timeoutMs = leader === undefined && !isEtcd ? LEADERLESS_MS : REFRESH_MS;
+async function read(client: Client, { isEtcd, leader }: UiSession, known: readonly Queue[], signal: AbortSignal) {
+  const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
   const { header, leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
   const names = new Map<string, Uint8Array>();
@@ -76,24 +76,24 @@ async function read(client: Client, { isEtcd, leader }: PageSession, known: read
   }
   const queues = [...names.keys()]
     .sort()
-    .slice(0, QUEUES_MAX)
+    .slice(0, MAX_QUEUES)
     .map(async (address): Promise<Queue | undefined> => {
       const name = names.get(address)!;
       // A linearizable read would cost the other members work too.
-      const order = { prefix: true, sort: { by: "create" }, limit: WAITERS_MAX, serializable: true } as const;
-      const found = await client.get(name, { ...order, signal }).catch(unlessRefused);
+      const order = { prefix: true, sort: { by: "create" }, limit: MAX_WAITERS, serializable: true } as const;
+      const found = await client.get(name, { ...order, signal }).catch(ignorePermissionDenied);
       const { kvs, count } = found ?? { kvs: [], count: 0 };
-      const places = kvs.filter(({ key, lease }) => toAddress(key).endsWith(suffix(lease)));
-      if (places.length === 0) return undefined;
-      const token = places[0]!.createRevision;
+      const contenders = kvs.filter(({ key, lease }) => toAddress(key).endsWith(suffix(lease)));
+      if (contenders.length === 0) return undefined;
+      const token = contenders[0]!.createRevision;
       const same = isEtcd ? { since: undefined } : known.find((queue) => queue.token === token);
       const since = same === undefined ? await heldSince(client, name, token, signal) : same.since;
       return {
         ...{ name, count, token, since },
-        places: places.map(({ key, value, lease }) => {
+        contenders: contenders.map(({ key, value, lease }) => {
           const { ttl = 0, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
-            who: value.length > 0 ? short(shown(key, value).text) : `lease ${suffix(lease).slice(1)}`,
+            who: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,
             ttl,
             grantedTtl,
           };
@@ -105,14 +105,14 @@ async function read(client: Client, { isEtcd, leader }: PageSession, known: read
     more,
     newest: { time: Date.now(), revision: header.revision },
     queues: (await Promise.all(queues)).filter((queue) => queue !== undefined),
-    left: Math.max(0, names.size - QUEUES_MAX),
+    left: Math.max(0, names.size - MAX_QUEUES),
   };
 }
 
 export function Locks() {
   const session = useSession();
   const known = useRef<readonly Queue[]>([]);
-  const { answer, error } = useAnswer(
+  const { response, error } = useQuery(
     async (client, signal) => {
       const found = await read(client, session, known.current, signal);
       known.current = found.queues;
@@ -120,23 +120,23 @@ export function Locks() {
     },
     session.isEtcd ? ETCD_REFRESH_MS : REFRESH_MS,
   );
-  const moments = useMoments(answer?.newest);
+  const moments = useRevisionSamples(response?.newest);
   return (
     <>
       <h1 class="unseen">Locks</h1>
-      <Trouble error={error} />
+      <ErrorBanner error={error} />
       <div class="locks">
         <section>
           <div class="head">
             <h2>Who has it, and who waits</h2>
           </div>
           <div class="sheet">
-            {answer?.queues.map(({ name, token, since, places, count }) => (
+            {response?.queues.map(({ name, token, since, contenders: places, count }) => (
               <div class="queue" key={toAddress(name)}>
                 <h3>
                   <span class="key">{keyName(name.subarray(0, -1))}</span>{" "}
                   <span class="soft">
-                    {since !== undefined && `since ${timeOf(moments, since)}, `}token {grouped(token)}
+                    {since !== undefined && `since ${timeOf(moments, since)}, `}token {formatCount(token)}
                   </span>
                 </h3>
                 <ol>
@@ -146,17 +146,17 @@ export function Locks() {
                         {i === 0 ? "●" : i}
                       </span>
                       <span class="key">{place.who}</span>
-                      <Left {...place} />
+                      <TimeLeft {...place} />
                     </li>
                   ))}
                 </ol>
-                {count > places.length && <p class="soft small">{many(count - places.length, "more")} wait.</p>}
+                {count > places.length && <p class="soft small">{pluralize(count - places.length, "more")} wait.</p>}
               </div>
             ))}
-            {answer !== undefined && answer.left > 0 && (
-              <p class="soft empty">{many(answer.left, "more lock")} or elections are not shown.</p>
+            {response !== undefined && response.left > 0 && (
+              <p class="soft empty">{pluralize(response.left, "more lock")} or elections are not shown.</p>
             )}
-            {answer?.queues.length === 0 && <p class="soft empty">There is no lock or election to show.</p>}
+            {response?.queues.length === 0 && <p class="soft empty">There is no lock or election to show.</p>}
           </div>
         </section>
         <section>
@@ -171,7 +171,7 @@ export function Locks() {
               </tr>
             </thead>
             <tbody>
-              {answer?.leases.slice(0, LEASES_MAX).map(({ id, key, keys, ttl, grantedTtl }) => (
+              {response?.leases.slice(0, MAX_LEASES).map(({ id, key, keys, ttl, grantedTtl }) => (
                 <tr key={String(id)}>
                   <td>
                     {key === undefined ? (
@@ -181,30 +181,30 @@ export function Locks() {
                         {keyName(key)}
                       </a>
                     )}
-                    {keys > 1 && <span class="soft"> and {many(keys - 1, "other")}</span>}
+                    {keys > 1 && <span class="soft"> and {pluralize(keys - 1, "other")}</span>}
                   </td>
                   <td>
-                    <Left ttl={ttl} grantedTtl={grantedTtl} />
+                    <TimeLeft ttl={ttl} grantedTtl={grantedTtl} />
                   </td>
                 </tr>
               ))}
             </tbody>
           </table>
-          {answer !== undefined && (answer.more || answer.leases.length > LEASES_MAX) && (
+          {response !== undefined && (response.more || response.leases.length > MAX_LEASES) && (
             <p class="soft empty">
-              {answer.more
+              {response.more
                 ? "There are more leases than the page can read, so it may not show all locks."
-                : `${many(answer.leases.length - LEASES_MAX, "more lease")} end later.`}
+                : `${pluralize(response.leases.length - MAX_LEASES, "more lease")} end later.`}
             </p>
           )}
-          {answer?.leases.length === 0 && <p class="soft empty">There is no lease to show.</p>}
+          {response?.leases.length === 0 && <p class="soft empty">There is no lease to show.</p>}
         </section>
       </div>
     </>
   );
 }
 
-function Left({ ttl, grantedTtl }: Pick<QueuedSession, "ttl" | "grantedTtl">) {
+function TimeLeft({ ttl, grantedTtl }: Pick<QueuedSession, "ttl" | "grantedTtl">) {
   return (
     <span class="left">
       <meter min={0} low={grantedTtl / 3} optimum={grantedTtl} max={grantedTtl} value={ttl} aria-label="Time left" />

@@ -13,29 +13,29 @@ import { type Span, spanOf } from "../protocol/range.ts";
 import { httpUrl } from "../protocol/urls.ts";
 import { Changes } from "./changes.tsx";
 import { Cluster } from "./cluster.tsx";
-import { forgetDrafts } from "./editor.tsx";
+import { clearDrafts } from "./editor.tsx";
 import { Keys } from "./keys.tsx";
-import { usePlace } from "./location.ts";
+import { useRoute } from "./location.ts";
 import { Locks } from "./locks.tsx";
 import {
   covers,
+  ErrorBanner,
+  fetchServerInfo,
   open,
-  persist,
-  rightsOf,
-  type Served,
+  retryUntilDone,
+  type ServerInfo,
   SessionContext,
-  servedAs,
-  Trouble,
-  useIsSeen,
+  useIsVisible,
+  writableRangesOf,
 } from "./session.tsx";
 import { toAddress } from "./text.ts";
 
-const PARTS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes" } as const;
-type PartName = keyof typeof PARTS;
+const VIEWS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes" } as const;
+type ViewName = keyof typeof VIEWS;
 
-const UNKNOWN: Served = { mode: "read", isEtcd: false, version: "", user: undefined };
+const UNKNOWN: ServerInfo = { mode: "read", isEtcd: false, version: "", user: undefined };
 
-const KEYS: readonly (readonly [string, string])[] = [
+const SHORTCUTS: readonly (readonly [string, string])[] = [
   ["1 to 4", "the parts of this page"],
   ["/", "go to a key"],
   ["arrows, Enter", "move in the tree, open a folder or a key"],
@@ -58,30 +58,30 @@ function toggleTheme(): void {
 }
 
 function App() {
-  const [where, rest] = usePlace();
-  const part = where in PARTS ? (where as PartName) : "cluster";
-  const isSeen = useIsSeen();
+  const [where, rest] = useRoute();
+  const view = where in VIEWS ? (where as ViewName) : "cluster";
+  const isVisible = useIsVisible();
   const [client, setClient] = useState<Client>();
-  const [served, setServed] = useState<Served>();
+  const [served, setServed] = useState<ServerInfo>();
   const { mode } = served ?? UNKNOWN;
   /** How often the cluster was replaced by a new one while the web UI was open. */
-  const [beginnings, setBeginnings] = useState(0);
+  const [clusterResets, setClusterResets] = useState(0);
   const [login, setLogin] = useState<readonly [string, string]>();
-  const [asksLogin, setAsksLogin] = useState(false);
+  const [showsLogin, setShowsLogin] = useState(false);
   /**
    * The web UI has shown the cluster. If the user must log in again, the views stay mounted, with their unsaved edits.
    */
-  const [wasLetIn, setWasLetIn] = useState(false);
+  const [hadAccess, setHadAccess] = useState(false);
   const [error, setError] = useState<Error>();
-  const [isHushed, setHushed] = useState(false);
+  const [isMasked, setMasked] = useState(false);
   const [leader, setLeader] = useState<string>();
   /** When the connection was lost. */
-  const [cutAt, setCutAt] = useState<number>();
+  const [disconnectedAt, setDisconnectedAt] = useState<number>();
   /** The members, and which of them served the web UI. */
   const [members, setMembers] = useState<readonly Member[]>([]);
   const [own, setOwn] = useState<MemberId>();
   /** The key ranges that the user may write. */
-  const [rights, setRights] = useState<readonly Span[]>([]);
+  const [writableRanges, setWritableRanges] = useState<readonly Span[]>([]);
   /** The version of the member that served the web UI. */
   const release = useRef<string | undefined>(undefined);
   /** Why the web UI must be reloaded. */
@@ -90,80 +90,83 @@ function App() {
   const help = useRef<HTMLDialogElement>(null);
 
   useEffect(() => {
-    if (!isSeen) return undefined;
-    const over = new AbortController();
+    if (!isVisible) return undefined;
+    const unmounted = new AbortController();
     let opened: Client | undefined;
-    const tell = (event: ClientEvent): void => {
+    const notify = (event: ClientEvent): void => {
       if (event.kind === "leader") setLeader(event.leader);
-      if (event.kind === "connected") setCutAt(undefined);
-      if (event.kind === "disconnected") setCutAt(Date.now());
+      if (event.kind === "connected") setDisconnectedAt(undefined);
+      if (event.kind === "disconnected") setDisconnectedAt(Date.now());
       // A client is pinned to its cluster, so create a new client.
-      if (event.kind === "call" && StoreError.is(event.error, "CLUSTER_MISMATCH")) setBeginnings(beginnings + 1);
+      if (event.kind === "call" && StoreError.is(event.error, "CLUSTER_MISMATCH")) setClusterResets(clusterResets + 1);
     };
     const start = async (): Promise<void> => {
-      opened = await open(tell, ...(login ?? []));
-      if (over.signal.aborted) return opened.close();
+      opened = await open(notify, ...(login ?? []));
+      if (unmounted.signal.aborted) return opened.close();
       // Render the views now, so that their requests run concurrently with the next request.
       setClient(opened);
-      await persist(() => enter(opened!), over.signal, setError);
+      await retryUntilDone(() => enter(opened!), unmounted.signal, setError);
     };
     const enter = async (client: Client): Promise<void> => {
       try {
-        const { header, members } = await client.members.list({ linearizable: false, signal: over.signal });
+        const { header, members } = await client.members.list({ linearizable: false, signal: unmounted.signal });
         setMembers(members);
         setOwn(header.memberId);
-        setAsksLogin(false);
-        setWasLetIn(true);
+        setShowsLogin(false);
+        setHadAccess(true);
         setError(undefined);
       } catch (reason) {
         if (!StoreError.is(reason, "UNAUTHENTICATED") && !StoreError.is(reason, "PERMISSION_DENIED")) throw reason;
-        setAsksLogin(true);
+        setShowsLogin(true);
         // The form explains itself. Show an error only after a wrong name or password.
         if (login !== undefined) setError(reason);
       }
     };
     void start();
     return () => {
-      over.abort();
+      unmounted.abort();
       // The views keep this client until there is a new one, so no unsaved edit is lost.
       void opened?.close();
     };
-  }, [isSeen, login, beginnings]);
+  }, [isVisible, login, clusterResets]);
   // Between two connections, the member may be upgraded, and the login at a proxy may expire.
   useEffect(() => {
-    const look = async (): Promise<void> => {
-      const now = await servedAs();
+    const checkServer = async (): Promise<void> => {
+      const now = await fetchServerInfo();
       release.current ??= now === "login" ? undefined : now.version;
       if (now === "login") setStale("You have to log in again before this page gets an answer.");
       else if (now.version !== release.current) setStale("The member runs another release than this page.");
       else setServed(now);
     };
     // If the server does not respond, the client keeps retrying.
-    look().catch(() => setServed((was) => was ?? UNKNOWN));
-  }, [isSeen, cutAt]);
+    checkServer().catch(() => setServed((was) => was ?? UNKNOWN));
+  }, [isVisible, disconnectedAt]);
 
   const user = login?.[0] ?? served?.user;
   useEffect(() => {
-    const over = new AbortController();
+    const unmounted = new AbortController();
     if (client !== undefined && user !== undefined)
-      void rightsOf(client, user, over.signal).then((found) => over.signal.aborted || setRights(found));
-    return () => over.abort();
+      void writableRangesOf(client, user, unmounted.signal).then(
+        (found) => unmounted.signal.aborted || setWritableRanges(found),
+      );
+    return () => unmounted.abort();
   }, [client, user]);
   const mayWrite = useCallback(
     (key?: Uint8Array, rangeEnd?: Uint8Array): boolean =>
       mode === "edit" &&
-      (user === undefined || (key === undefined ? rights.length > 0 : covers(rights, spanOf(key, rangeEnd)))),
-    [mode, user, rights],
+      (user === undefined ||
+        (key === undefined ? writableRanges.length > 0 : covers(writableRanges, spanOf(key, rangeEnd)))),
+    [mode, user, writableRanges],
   );
 
-  const askLogin = useCallback(() => setAsksLogin(true), []);
+  const showLogin = useCallback(() => setShowsLogin(true), []);
   const onKeyDown = useCallback((event: KeyboardEvent): void => {
     const { target, key, ctrlKey, metaKey, altKey } = event;
     if (ctrlKey || metaKey || altKey || (target instanceof HTMLElement && target.matches("input, textarea"))) return;
-    const name = Object.keys(PARTS)[Number(key) - 1];
+    const name = Object.keys(VIEWS)[Number(key) - 1];
     if (name !== undefined) location.hash = `#/${name}`;
     else if (key === "/") find.current?.focus();
-    else if (key === "h") setHushed((was) => !was);
+    else if (key === "h") setMasked((was) => !was);
     else if (key === "t") toggleTheme();
     else if (key === "?") help.current?.showModal();
     else return;
@@ -180,18 +183,18 @@ function App() {
     if (text !== "") location.hash = `#/keys/${toAddress(encodeUtf8(text))}`;
   };
   const others = members.filter(({ id, clientUrls }) => id !== own && clientUrls.length > 0);
-  const names = (Object.keys(PARTS) as PartName[]).filter((name) => mode !== "status" || name === "cluster");
+  const names = (Object.keys(VIEWS) as ViewName[]).filter((name) => mode !== "status" || name === "cluster");
   return (
     <>
       <header>
         <span class="name">
-          <Mark />
+          <Logo />
           quorate
         </span>
         <nav aria-label="Parts">
           {names.map((name) => (
-            <a key={name} href={`#/${name}`} aria-current={name === part ? "page" : undefined}>
-              {PARTS[name]}
+            <a key={name} href={`#/${name}`} aria-current={name === view ? "page" : undefined}>
+              {VIEWS[name]}
             </a>
           ))}
         </nav>
@@ -206,10 +209,10 @@ function App() {
           <kbd aria-hidden="true">/</kbd>
         </form>
         <span class="mode soft">
-          {isHushed ? "values hidden" : { edit: "", read: "read only", status: "status only", off: "" }[mode]}
+          {isMasked ? "values hidden" : { edit: "", read: "read only", status: "status only", off: "" }[mode]}
         </span>
-        {user !== undefined && wasLetIn && <span class="user">{user}</span>}
-        {login !== undefined && wasLetIn && (
+        {user !== undefined && hadAccess && <span class="user">{user}</span>}
+        {login !== undefined && hadAccess && (
           <button type="button" onClick={logOut}>
             Log out
           </button>
@@ -237,7 +240,7 @@ function App() {
             </button>
           </p>
         )}
-        {cutAt !== undefined && (
+        {disconnectedAt !== undefined && (
           <p class="banner" role="status">
             There is no connection to {members.find(({ id }) => id === own)?.name || "the member"}. The page goes on
             trying. {others.length > 0 && "The other members have the same page:"}
@@ -248,19 +251,19 @@ function App() {
             ))}
           </p>
         )}
-        <Trouble error={error} />
-        {asksLogin && <Login tell={setLogin} />}
-        {asksLogin && !wasLetIn ? null : client === undefined || served === undefined ? (
+        <ErrorBanner error={error} />
+        {showsLogin && <Login notify={setLogin} />}
+        {showsLogin && !hadAccess ? null : client === undefined || served === undefined ? (
           <p class="soft">Connecting …</p>
         ) : (
           <SessionContext.Provider
-            value={{ ...served, client, leader, cutAt, isOld: false, mayWrite, isHushed, askLogin }}
+            value={{ ...served, client, leader, disconnectedAt, isStale: false, mayWrite, isMasked, showLogin }}
           >
-            {part === "keys" ? (
+            {view === "keys" ? (
               <Keys address={rest} />
-            ) : part === "locks" ? (
+            ) : view === "locks" ? (
               <Locks />
-            ) : part === "changes" ? (
+            ) : view === "changes" ? (
               <Changes />
             ) : (
               <Cluster />
@@ -271,7 +274,7 @@ function App() {
       <dialog ref={help} aria-labelledby="keyboard">
         <h2 id="keyboard">Keyboard</h2>
         <dl>
-          {KEYS.map(([key, what]) => [
+          {SHORTCUTS.map(([key, what]) => [
             <dt key={key}>
               <kbd>{key}</kbd>
             </dt>,
@@ -288,16 +291,16 @@ function App() {
 
 /** The credentials are only in memory, so a reload discards them. */
 function logOut(): void {
-  forgetDrafts();
+  clearDrafts();
   location.reload();
 }
 
-function Login({ tell }: { readonly tell: (login: readonly [string, string]) => void }) {
+function Login({ notify }: { readonly notify: (login: readonly [string, string]) => void }) {
   const [name, setName] = useState("");
   const [password, setPassword] = useState("");
   const logIn = (event: Event): void => {
     event.preventDefault();
-    tell([name, password]);
+    notify([name, password]);
   };
   return (
     <form class="sheet login" onSubmit={logIn}>
@@ -329,7 +332,7 @@ function Login({ tell }: { readonly tell: (login: readonly [string, string]) => 
 }
 
 /** The logo. index.html has the same drawing, because the browser paints the header before it runs this script. */
-function Mark() {
+function Logo() {
   return (
     <svg viewBox="0 0 20 20" aria-hidden="true">
       <path d="M8.4 6.8 5.6 11.7" />

@@ -2,9 +2,9 @@
 import { useMemo, useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import { named } from "../health/stats.ts";
-import { joined, type Moment, revisionAt } from "./revision-times.ts";
-import { useAnswer, useSession } from "./session.tsx";
+import { decodeMemberStats } from "../health/stats.ts";
+import { appendSamples, type RevisionSample, revisionAt } from "./revision-times.ts";
+import { useQuery, useSession } from "./session.tsx";
 import { NO_KEY } from "./text.ts";
 
 const REFRESH_MS = 5_000;
@@ -15,8 +15,8 @@ export interface Revisions {
   readonly first: number;
   readonly last: number;
   /** The member has no leader. It may lack newer revisions, and writes are unavailable. */
-  readonly isOld: boolean;
-  readonly moments: readonly Moment[];
+  readonly isStale: boolean;
+  readonly moments: readonly RevisionSample[];
   /** The command that runs `quorate` on the member's host. */
   readonly ownCommand: string | undefined;
 }
@@ -24,14 +24,14 @@ export interface Revisions {
 /** The current stats of the member that serves the web UI. */
 async function ownSample(client: Client, signal: AbortSignal) {
   const { header, result } = await client.request({ kind: "stats", own: true }, { signal });
-  const { now, ownCommand } = named(result).find(({ member }) => member.id === header.memberId)!;
+  const { now, ownCommand } = decodeMemberStats(result).find(({ member }) => member.id === header.memberId)!;
   return { ...now!, ownCommand };
 }
 
 export async function ownRevisions(client: Client, isEtcd: boolean, signal: AbortSignal) {
   const { time, revision, compactRevision, hasLeader, ownCommand } = await ownSample(client, signal);
   const first = isEtcd ? await firstOf(client, revision, signal) : Math.max(1, compactRevision);
-  return { first, last: revision, isOld: hasLeader === 0, moment: { time, revision }, ownCommand };
+  return { first, last: revision, isStale: hasLeader === 0, moment: { time, revision }, ownCommand };
 }
 
 /** The oldest revision that a real etcd still has. etcd reports it only to a watch that starts before it. */
@@ -54,30 +54,30 @@ async function firstOf(client: Client, last: number, signal: AbortSignal): Promi
 }
 
 /** The members' samples of the last hour, plus each `newest` that the web UI has seen. */
-export function useMoments(newest: Moment | undefined): readonly Moment[] {
-  const seen = useRef<readonly Moment[]>([]);
-  if (newest !== undefined) seen.current = joined(seen.current, [newest]);
+export function useRevisionSamples(newest: RevisionSample | undefined): readonly RevisionSample[] {
+  const seen = useRef<readonly RevisionSample[]>([]);
+  if (newest !== undefined) seen.current = appendSamples(seen.current, [newest]);
   // A restarted member has lost its earlier samples, so take the member with the longest history.
-  const { answer: past } = useAnswer(async (client, signal) => {
+  const { response: past } = useQuery(async (client, signal) => {
     const { members } = await client.stats({ pastMs: HOUR_MS, signal });
-    const begin = (samples: readonly Moment[]): number => samples[0]?.time ?? Infinity;
+    const begin = (samples: readonly RevisionSample[]): number => samples[0]?.time ?? Infinity;
     return members
       .map(({ samples, now }) => [...samples, ...(now === undefined ? [] : [now])])
       .reduce((a, b) => (begin(b) < begin(a) ? b : a), []);
   }, Infinity);
-  return useMemo(() => joined(joined([], past ?? []), seen.current), [past, newest]);
+  return useMemo(() => appendSamples(appendSamples([], past ?? []), seen.current), [past, newest]);
 }
 
 /** Polls every few seconds. */
 export function useRevisions(): { readonly revisions: Revisions | undefined; readonly error: Error | undefined } {
   const { isEtcd } = useSession();
-  const { answer: now, error } = useAnswer((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
-  const moments = useMoments(now?.moment);
+  const { response: now, error } = useQuery((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
+  const moments = useRevisionSamples(now?.moment);
   const revisions = useMemo(() => now && { ...now, moments }, [now, moments]);
   return { revisions, error };
 }
 
-export const Old = () => (
+export const StaleBanner = () => (
   <p class="banner" role="status">
     <b>Maybe old.</b> This member has no contact with a majority of the members. You see what it has, and nobody can
     write.
@@ -86,7 +86,7 @@ export const Old = () => (
 
 interface TimeFieldProps {
   readonly text: string;
-  readonly moments: readonly Moment[];
+  readonly moments: readonly RevisionSample[];
   readonly choose: (revision: number) => void;
 }
 

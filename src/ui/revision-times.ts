@@ -6,16 +6,16 @@ import { timeOfDay } from "./text.ts";
 
 const DAY_MS = 24 * 3_600_000;
 /** The samples of a member that was stopped have a gap. A change within a longer gap has no known time. */
-const GAP_MS = 120_000;
+const MAX_GAP_MS = 120_000;
 
-export interface Moment {
+export interface RevisionSample {
   /** Unix time in milliseconds. */
   readonly time: number;
   readonly revision: number;
 }
 
 /** Appends newer samples. While the revision stays the same, only the first and the last sample matter. */
-export function joined(known: readonly Moment[], fresh: readonly Moment[]): Moment[] {
+export function appendSamples(known: readonly RevisionSample[], fresh: readonly RevisionSample[]): RevisionSample[] {
   const all = [...known];
   for (const { time, revision } of fresh) {
     const [before, last] = all.slice(-2);
@@ -27,16 +27,16 @@ export function joined(known: readonly Moment[], fresh: readonly Moment[]): Mome
 }
 
 /** For example "about 15:10". */
-export function timeOf(moments: readonly Moment[], revision: number): string {
+export function timeOf(moments: readonly RevisionSample[], revision: number): string {
   const i = moments.findIndex((moment) => moment.revision >= revision);
   if (i < 0) return moments.length === 0 ? "" : "just now";
   const { time } = moments[i]!;
-  const isKnown = i > 0 && time - moments[i - 1]!.time < GAP_MS;
+  const isKnown = i > 0 && time - moments[i - 1]!.time < MAX_GAP_MS;
   return `${isKnown ? "about" : "before"} ${timeOfDay(time).slice(0, 5)}`;
 }
 
 /** The revision at this time of day, such as 15:10, or else that of the oldest sample. */
-export function revisionAt(moments: readonly Moment[], clock: string): number | undefined {
+export function revisionAt(moments: readonly RevisionSample[], clock: string): number | undefined {
   const [hours = 0, minutes = 0] = clock.split(":").map(Number);
   const today = new Date().setHours(hours, minutes, 0, 0);
   const at = today > Date.now() ? today - DAY_MS : today;

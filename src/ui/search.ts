@@ -8,14 +8,14 @@ import type { Client } from "../client/client.ts";
 import { useSession } from "./session.tsx";
 import { keyName, NO_KEY } from "./text.ts";
 
-const FOUND_MAX = 100;
+const MAX_RESULTS = 100;
 /** Debounce: the search begins after this long without typing. */
-const TYPING_MS = 250;
+const DEBOUNCE_MS = 250;
 
-export interface Found {
+export interface SearchResult {
   readonly keys: readonly Uint8Array[];
   /** How many keys were scanned. */
-  readonly looked: number;
+  readonly scanned: number;
   readonly state: "looks" | "done" | "full";
   readonly error?: Error;
 }
@@ -25,13 +25,13 @@ async function find(
   part: string,
   revision: number | undefined,
   signal: AbortSignal,
-  tell: (found: Found) => void,
+  report: (found: SearchResult) => void,
 ): Promise<void> {
   const wanted = part.toLowerCase();
   const keys: Uint8Array[] = [];
-  let looked = 0;
+  let scanned = 0;
   let after: Uint8Array = EMPTY;
-  for (let more = true; more && keys.length < FOUND_MAX; ) {
+  for (let more = true; more && keys.length < MAX_RESULTS; ) {
     const page = await client.children("", {
       separator: NO_KEY,
       startAfter: after,
@@ -44,37 +44,37 @@ async function find(
       // The tree already shows the keys with this prefix.
       if (name.toLowerCase().includes(wanted) && !name.startsWith(part)) keys.push(key);
     }
-    looked += page.entries.length;
+    scanned += page.entries.length;
     after = page.entries.at(-1)?.key ?? after;
     more = page.more;
-    tell({
-      keys: keys.slice(0, FOUND_MAX),
-      looked,
-      state: keys.length >= FOUND_MAX ? "full" : more ? "looks" : "done",
+    report({
+      keys: keys.slice(0, MAX_RESULTS),
+      scanned,
+      state: keys.length >= MAX_RESULTS ? "full" : more ? "looks" : "done",
     });
   }
 }
 
 /** The keys that contain `part`, but do not begin with it. */
-export function useSearch(part: string, revision: number | undefined): Found | undefined {
+export function useSearch(part: string, revision: number | undefined): SearchResult | undefined {
   const { client } = useSession();
-  const [found, setFound] = useState<Found>();
+  const [found, setFound] = useState<SearchResult>();
   useEffect(() => {
     setFound(undefined);
     if (part === "") return undefined;
-    const over = new AbortController();
-    let last: Found = { keys: [], looked: 0, state: "looks" };
-    const tell = (now: Found): void => {
+    const unmounted = new AbortController();
+    let last: SearchResult = { keys: [], scanned: 0, state: "looks" };
+    const report = (now: SearchResult): void => {
       last = now;
-      if (!over.signal.aborted) setFound(now);
+      if (!unmounted.signal.aborted) setFound(now);
     };
     const timer = setTimeout(() => {
-      tell(last);
-      find(client, part, revision, over.signal, tell).catch((error) => tell({ ...last, error }));
-    }, TYPING_MS);
+      report(last);
+      find(client, part, revision, unmounted.signal, report).catch((error) => report({ ...last, error }));
+    }, DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
-      over.abort();
+      unmounted.abort();
     };
   }, [client, part, revision]);
   return found;

@@ -2,7 +2,7 @@
 import { createContext } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
-import { connectHeard } from "../browser/connect.ts";
+import { connectWithObserver } from "../browser/connect.ts";
 import type { Client } from "../client/client.ts";
 import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
@@ -16,12 +16,12 @@ const KEEP_ALIVE_MS = 10_000;
  * The timeout for requests and for keepalive pings. A value of 1 MB takes 20 seconds over a slow link, and a browser
  * delivers nothing before the whole message has arrived.
  */
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 /** The retry delay after an error, and the poll interval while the tab is hidden. */
 const RETRY_MS = 2_000;
 
 /** What the server reports to the web UI in its response headers. */
-export interface Served {
+export interface ServerInfo {
   readonly mode: UiMode;
   /** True if `quorate ui` shows a real etcd, which has fewer stats. */
   readonly isEtcd: boolean;
@@ -30,42 +30,42 @@ export interface Served {
   readonly user: string | undefined;
 }
 
-export interface PageSession extends Served {
+export interface UiSession extends ServerInfo {
   readonly client: Client;
   /** The leader as known to the member that serves the web UI. `undefined` if it knows none. */
   readonly leader: string | undefined;
   /** When the connection was lost, as Unix time in milliseconds. The data shown may be stale. */
-  readonly cutAt: number | undefined;
+  readonly disconnectedAt: number | undefined;
   /** The member has no leader. Its data may be stale, and writes are unavailable. */
-  readonly isOld: boolean;
+  readonly isStale: boolean;
   /** Whether the user may write this key, or this whole range. Without a key: whether the user may write any key. */
   readonly mayWrite: (key?: Uint8Array, rangeEnd?: Uint8Array) => boolean;
   /** Masks all values, for screen sharing. */
-  readonly isHushed: boolean;
+  readonly isMasked: boolean;
   /** Shows the login form. */
-  readonly askLogin: () => void;
+  readonly showLogin: () => void;
 }
 
-export const SessionContext = createContext<PageSession | undefined>(undefined);
-export const useSession = (): PageSession => useContext(SessionContext)!;
+export const SessionContext = createContext<UiSession | undefined>(undefined);
+export const useSession = (): UiSession => useContext(SessionContext)!;
 
 const member = new URL("socket", location.href.replace(/[?#].*/, "")).href.replace(/^http/, "ws");
 
-/** Opens a client. `tell` is notified at once of leader changes and lost connections. */
+/** Opens a client. `notify` is notified at once of leader changes and lost connections. */
 export const open = (tell: (event: ClientEvent) => void, username?: string, password?: string) =>
-  connectHeard(
+  connectWithObserver(
     {
       ...{ endpoints: [member], username, password },
-      ...{ timeoutMs: PATIENCE_MS, keepAliveTimeMs: KEEP_ALIVE_MS, keepAliveTimeoutMs: PATIENCE_MS },
+      ...{ timeoutMs: TIMEOUT_MS, keepAliveTimeMs: KEEP_ALIVE_MS, keepAliveTimeoutMs: TIMEOUT_MS },
     },
-    { tell },
+    { notify: tell },
   );
 
 /**
  * Requests from the server what the web UI may do. The web UI hides everything else, and the server rejects it. Returns
  * "login" if a proxy responds and demands authentication.
  */
-export async function servedAs(): Promise<Served | "login"> {
+export async function fetchServerInfo(): Promise<ServerInfo | "login"> {
   const { headers, status, type } = await fetch("./", { method: "HEAD", redirect: "manual" });
   if (type === "opaqueredirect" || status === 401 || status === 403) return "login";
   return {
@@ -79,13 +79,15 @@ export async function servedAs(): Promise<Served | "login"> {
 /**
  * The key ranges that a user may write. The member enforces permissions: the web UI only hides buttons that would fail.
  */
-export async function rightsOf(client: Client, name: string, signal: AbortSignal): Promise<readonly Span[]> {
+export async function writableRangesOf(client: Client, name: string, signal: AbortSignal): Promise<readonly Span[]> {
   const everything = [spanOf(ZERO, ZERO)];
   try {
     const { roles } = (await client.request({ kind: "userGet", name }, { signal })).result;
     if (roles.includes("root")) return everything;
-    const answers = await Promise.all(roles.map((role) => client.request({ kind: "roleGet", name: role }, { signal })));
-    const permissions = answers.flatMap(({ result }) => result.permissions).filter(({ type }) => type !== "read");
+    const responses = await Promise.all(
+      roles.map((role) => client.request({ kind: "roleGet", name: role }, { signal })),
+    );
+    const permissions = responses.flatMap(({ result }) => result.permissions).filter(({ type }) => type !== "read");
     return permissions.map(({ key, rangeEnd }) => spanOf(key, rangeEnd));
   } catch {
     return everything;
@@ -96,61 +98,61 @@ export const covers = (spans: readonly Span[], { single, low, high }: Span): boo
   spans.some((span) => (single ? holds(span, low) : !span.single && span.low <= low && high <= span.high));
 
 /** Whether the tab is visible. It stays true for a while after the tab was hidden. */
-export function useIsSeen(): boolean {
-  const [isSeen, setSeen] = useState(true);
+export function useIsVisible(): boolean {
+  const [isVisible, setVisible] = useState(true);
   useEffect(() => {
     let timer: ReturnType<typeof setTimeout>;
     const changed = (): void => {
       clearTimeout(timer);
-      if (document.hidden) timer = setTimeout(() => setSeen(false), HIDDEN_MS);
-      else setSeen(true);
+      if (document.hidden) timer = setTimeout(() => setVisible(false), HIDDEN_MS);
+      else setVisible(true);
     };
     document.addEventListener("visibilitychange", changed);
     return () => document.removeEventListener("visibilitychange", changed);
   }, []);
-  return isSeen;
+  return isVisible;
 }
 
 /**
- * Polling. Calls `ask` every `everyMs` while the tab is visible, and at once when one of `inputs` changes, when the
- * leader changes or is lost, and after a reconnect. With `Infinity`, it calls `ask` again only after an error, or when
+ * Polling. Calls `load` every `everyMs` while the tab is visible, and at once when one of `inputs` changes, when the
+ * leader changes or is lost, and after a reconnect. With `Infinity`, it calls `load` again only after an error, or when
  * one of `inputs` changes. It returns the last response until a new one arrives.
  */
-export function useAnswer<T>(
-  ask: (client: Client, signal: AbortSignal) => Promise<T>,
+export function useQuery<T>(
+  load: (client: Client, signal: AbortSignal) => Promise<T>,
   everyMs: number,
   ...inputs: readonly unknown[]
-): { readonly answer?: T; readonly error?: Error } {
-  const { client, leader, cutAt } = useSession();
-  const news = everyMs < Infinity ? `${leader} ${cutAt}` : "";
-  const [state, setState] = useState<{ readonly answer?: T; readonly error?: Error }>({});
+): { readonly response?: T; readonly error?: Error } {
+  const { client, leader, disconnectedAt } = useSession();
+  const refreshKey = everyMs < Infinity ? `${leader} ${disconnectedAt}` : "";
+  const [state, setState] = useState<{ readonly response?: T; readonly error?: Error }>({});
   useEffect(() => {
-    const over = new AbortController();
+    const unmounted = new AbortController();
     let timer: ReturnType<typeof setTimeout>;
     const again = async (): Promise<void> => {
       let next = Math.min(everyMs, RETRY_MS);
       if (!document.hidden) {
         try {
-          const answer = await ask(client, over.signal);
-          if (!over.signal.aborted) setState({ answer });
+          const response = await load(client, unmounted.signal);
+          if (!unmounted.signal.aborted) setState({ response });
           next = everyMs;
         } catch (error) {
-          if (!over.signal.aborted) setState((last) => ({ ...last, error: error as Error }));
+          if (!unmounted.signal.aborted) setState((last) => ({ ...last, error: error as Error }));
         }
       }
-      if (!over.signal.aborted && next < Infinity) timer = setTimeout(again, next);
+      if (!unmounted.signal.aborted && next < Infinity) timer = setTimeout(again, next);
     };
     void again();
     return () => {
-      over.abort();
+      unmounted.abort();
       clearTimeout(timer);
     };
-  }, [client, everyMs, news, ...inputs]);
+  }, [client, everyMs, refreshKey, ...inputs]);
   return state;
 }
 
-/** Retries `work` until it succeeds, and reports each error to `tell`. */
-export async function persist(work: () => Promise<void>, signal: AbortSignal, tell: (error: Error) => void) {
+/** Retries `work` until it succeeds, and reports each error to `notify`. */
+export async function retryUntilDone(work: () => Promise<void>, signal: AbortSignal, tell: (error: Error) => void) {
   while (!signal.aborted) {
     try {
       return await work();
@@ -163,28 +165,28 @@ export async function persist(work: () => Promise<void>, signal: AbortSignal, te
 
 /**
  * Browsers drop the focus when the focused button is removed. Keyboard users would then have to start again at the top.
- * So this moves the focus to the first element in `place` that matches `selector`.
+ * So this moves the focus to the first element in `container` that matches `selector`.
  */
-export function useFocus(place: { readonly current: HTMLElement | null }, selector: string): void {
+export function useFocus(container: { readonly current: HTMLElement | null }, selector: string): void {
   const last = useRef<Element | null>(null);
   useEffect(() => {
     const moved = ({ target }: FocusEvent): void => {
-      last.current = place.current?.contains(target as Element) === true ? (target as Element) : null;
+      last.current = container.current?.contains(target as Element) === true ? (target as Element) : null;
     };
     addEventListener("focusin", moved);
     return () => removeEventListener("focusin", moved);
   }, []);
   useLayoutEffect(() => {
-    if (last.current?.isConnected === false) place.current?.querySelector<HTMLElement>(selector)?.focus();
+    if (last.current?.isConnected === false) container.current?.querySelector<HTMLElement>(selector)?.focus();
   });
 }
 
 /** Shows an error. If authentication was just enabled, or the users have changed, shows the login form instead. */
-export function Trouble({ error }: { readonly error: Error | undefined }) {
+export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   const session = useContext(SessionContext);
   const mustLogIn = session !== undefined && StoreError.is(error, "UNAUTHENTICATED");
   useEffect(() => {
-    if (mustLogIn) session.askLogin();
+    if (mustLogIn) session.showLogin();
   }, [mustLogIn]);
   return error === undefined || mustLogIn ? null : (
     <p class="banner" role="alert">

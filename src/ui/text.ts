@@ -1,9 +1,9 @@
 /** Formats keys and values for display. They are untrusted input, so no function here trusts their bytes. */
 import { fromByteString, toByteString } from "../base/bytes.ts";
-import { isJson, layOut } from "./json.ts";
+import { isJson, prettyPrint } from "./json.ts";
 
 /** The web UI shows at most this many bytes of a binary value. */
-export const BYTES_MAX = 4_096;
+export const MAX_SHOWN_BYTES = 4_096;
 
 /**
  * Random bytes that no key contains. With this separator, `client.children()` finds no folders and returns a flat list of
@@ -43,59 +43,59 @@ export const fromAddress = (text: string): Uint8Array =>
   fromByteString(text.replace(/%([0-9a-f]{2})/gi, (_, code: string) => String.fromCharCode(Number.parseInt(code, 16))));
 
 const SECRET = /pass(word|wd|phrase)|secret|token|credential|(api|private|access|encryption|signing)[-_ ]?key/i;
-const DOTS = "••••••••";
+const MASK = "••••••••";
 
 /** A password in a URL, such as `postgres://shop:secret@db`. Some applications write `:\/\/` in JSON. */
-const IN_ADDRESS = /(:(?:\\?\/){2}[^\s/:@"]*:)[^\s/"]+(?=@)/g;
+const URL_PASSWORD = /(:(?:\\?\/){2}[^\s/:@"]*:)[^\s/"]+(?=@)/g;
 /** An inline setting, such as `password=secret` in `host=db password=secret`. */
-const AMONG_OTHERS = /(?<![\w-])([\w-]+=)[^\s&;,"']+/g;
+const INLINE_SETTING = /(?<![\w-])([\w-]+=)[^\s&;,"']+/g;
 /** A line of a configuration file, such as `password: secret`. */
-const ON_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
+const SETTING_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
 
-const unlessSecret = (all: string, name: string): string => (SECRET.test(name) ? name + DOTS : all);
-const hushed = (text: string): string => text.replace(IN_ADDRESS, `$1${DOTS}`).replace(AMONG_OTHERS, unlessSecret);
+const maskIfSecret = (all: string, name: string): string => (SECRET.test(name) ? name + MASK : all);
+const masked = (text: string): string => text.replace(URL_PASSWORD, `$1${MASK}`).replace(INLINE_SETTING, maskIfSecret);
 
-export interface Shown {
+export interface DisplayValue {
   readonly text: string;
   /** A part of the value is masked. */
-  readonly isHushed: boolean;
+  readonly isMasked: boolean;
 }
 
 /** A cache, because a value may be a megabyte long, and the web UI needs its text several times. */
-const known = [new WeakMap<Uint8Array, Shown>(), new WeakMap<Uint8Array, Shown>()] as const;
+const cache = [new WeakMap<Uint8Array, DisplayValue>(), new WeakMap<Uint8Array, DisplayValue>()] as const;
 
 /** Formats a value for display: JSON pretty-printed, binary data in hexadecimal, secrets masked unless `reveals`. */
-export function shown(key: Uint8Array, value: Uint8Array, reveals = false): Shown {
-  const texts = known[reveals ? 1 : 0];
+export function displayValue(key: Uint8Array, value: Uint8Array, reveals = false): DisplayValue {
+  const texts = cache[reveals ? 1 : 0];
   const text = texts.get(value) ?? textOf(key, value, reveals);
   texts.set(value, text);
   return text;
 }
 
-function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): Shown {
+function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): DisplayValue {
   const text = readable(value);
   if (!reveals && (SECRET.test(keyName(key)) || /-----BEGIN [A-Z ]*PRIVATE KEY/.test(text ?? ""))) {
-    return { text: DOTS, isHushed: true };
+    return { text: MASK, isMasked: true };
   }
-  if (text === undefined) return { text: hex(value.subarray(0, BYTES_MAX)), isHushed: false };
-  const isSafe = reveals || (!SECRET.test(text) && hushed(text) === text);
-  if (isSafe) return { text: isJson(text) ? layOut(text) : text, isHushed: false };
+  if (text === undefined) return { text: hex(value.subarray(0, MAX_SHOWN_BYTES)), isMasked: false };
+  const isSafe = reveals || (!SECRET.test(text) && masked(text) === text);
+  if (isSafe) return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
   if (isJson(text)) {
-    let isHushed = false;
+    let isMasked = false;
     const hide = (token: string, isName: boolean): string | undefined => {
-      const other = !isName ? hushed(token) : SECRET.test(token) ? `"${DOTS}"` : token;
+      const other = !isName ? masked(token) : SECRET.test(token) ? `"${MASK}"` : token;
       if (other === token) return undefined;
-      isHushed = true;
+      isMasked = true;
       return other;
     };
-    return { text: layOut(text, hide), isHushed };
+    return { text: prettyPrint(text, hide), isMasked };
   }
-  const safe = hushed(text).replace(ON_LINE, unlessSecret);
-  return { text: safe, isHushed: safe !== text };
+  const safe = masked(text).replace(SETTING_LINE, maskIfSecret);
+  return { text: safe, isMasked: safe !== text };
 }
 
 /** Adds thousands separators. The first call of `toLocaleString` would take 30 ms. */
-export const grouped = (count: number): string => String(count).replace(/\B(?=(\d{3})+$)/g, ",");
+export const formatCount = (count: number): string => String(count).replace(/\B(?=(\d{3})+$)/g, ",");
 
 /** For example 14:05:09. */
 export function timeOfDay(time: number): string {
@@ -104,21 +104,23 @@ export function timeOfDay(time: number): string {
 }
 
 /** Truncates a text for one row of a table. */
-export const short = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)} …` : text);
+export const truncate = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)} …` : text);
 
-export const many = (count: number, one: string, more = `${one}s`): string =>
-  `${grouped(count)} ${count === 1 ? one : more}`;
+export const pluralize = (count: number, one: string, more = `${one}s`): string =>
+  `${formatCount(count)} ${count === 1 ? one : more}`;
 
 export function bytes(count: number): string {
   const power = count < 1_000 ? 0 : Math.min(4, Math.floor(Math.log10(count) / 3));
   return power === 0
-    ? many(count, "byte")
+    ? pluralize(count, "byte")
     : `${(count / 1_000 ** power).toPrecision(3)} ${["", "KB", "MB", "GB", "TB"][power]}`;
 }
 
 export function duration(ms: number): string {
   const seconds = Math.round(ms / 1_000);
-  if (seconds < 120) return many(seconds, "second");
-  if (seconds < 7_200) return many(Math.floor(seconds / 60), "minute");
-  return seconds < 172_800 ? many(Math.floor(seconds / 3_600), "hour") : many(Math.floor(seconds / 86_400), "day");
+  if (seconds < 120) return pluralize(seconds, "second");
+  if (seconds < 7_200) return pluralize(Math.floor(seconds / 60), "minute");
+  return seconds < 172_800
+    ? pluralize(Math.floor(seconds / 3_600), "hour")
+    : pluralize(Math.floor(seconds / 86_400), "day");
 }

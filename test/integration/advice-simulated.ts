@@ -122,8 +122,8 @@ export class Stage {
 
 /** After `rejected`, send the request again. After `unknown`, read the data first. */
 async function putAgain(client: Client, error: StoreError): Promise<void> {
-  const isThere = error.outcome === "unknown" && (await client.get("a")).kvs.length > 0;
-  if (!isThere) await client.put("a", "1");
+  const runOnMember = error.outcome === "unknown" && (await client.get("a")).kvs.length > 0;
+  if (!runOnMember) await client.put("a", "1");
   expect((await client.get("a")).kvs.map((kv) => [kv.text(), kv.version])).toEqual([["1", 1]]);
 }
 

@@ -8,7 +8,7 @@ import { connect as connectTcp, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { type ErrorCode, FAILURES } from "../../src/base/errors.ts";
+import { ERRORS, type ErrorCode } from "../../src/base/errors.ts";
 import {
   type Client,
   ConfigWatcher,
@@ -608,7 +608,7 @@ const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string
 
 test("every error's advice is followed by a test", () => {
   const walked = [WALKS, USERS, SIMULATED, ELSEWHERE].flatMap((table) => Object.keys(table));
-  expect(walked.sort()).toEqual(Object.keys(FAILURES).sort());
+  expect(walked.sort()).toEqual(Object.keys(ERRORS).sort());
   for (const [file, title] of Object.values(ELSEWHERE)) {
     // As the beginning of a string: a title may have its case behind it.
     expect(readFileSync(file, "utf8").includes(`"${title}`), `${file}: ${title}`).toBe(true);

@@ -1,7 +1,7 @@
 /** Whatever a stranger or a careless program sends: one named error, that connection alone, and nothing changes. */
 import { afterAll, describe, expect, test } from "vitest";
 import { WebSocket } from "ws";
-import { type ErrorCode, FAILURES } from "../../src/base/errors.ts";
+import { ERRORS, type ErrorCode } from "../../src/base/errors.ts";
 import { leaseId, memberId } from "../../src/base/ids.ts";
 import { compare, type Op, op } from "../../src/client/txn.ts";
 import { connect } from "../../src/node/connect.ts";
@@ -81,7 +81,7 @@ describe("a bad request", () => {
     ["removal of an unknown member", "MEMBER_NOT_FOUND", () => client.members.remove(memberId(1n))],
   ];
 
-  test.for(table)("%s ends %s", async ([, code, call, message = FAILURES[code].message]) => {
+  test.for(table)("%s ends %s", async ([, code, call, message = ERRORS[code].message]) => {
     const before = await revision();
     const error = await failure(call());
     expect(error).toMatchObject({ code, message, outcome: "rejected" });

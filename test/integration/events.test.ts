@@ -59,7 +59,7 @@ test("a program that waits for a store that does not run is told so, once", asyn
   const { diagnosticsAndWarning } = await import("../../src/platform/node/diagnostics.ts");
   const after = (seconds: number, kind: "call" | "connected"): void => {
     now.mockReturnValue(seconds * 1_000);
-    diagnosticsAndWarning.tell({ kind, ...(kind === "call" ? { error: new StoreError("UNAVAILABLE") } : {}) });
+    diagnosticsAndWarning.notify({ kind, ...(kind === "call" ? { error: new StoreError("UNAVAILABLE") } : {}) });
   };
   after(1, "call");
   after(5, "call"); // an ordinary call has ended with an error by now

@@ -3,9 +3,9 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { EtcdPage } from "../../src/cli/ui/etcd-adapter.ts";
+import { EtcdUiBackend } from "../../src/cli/ui/etcd-adapter.ts";
 import { connect } from "../../src/index.ts";
-import { NOBODY } from "../../src/protocol/identity.ts";
+import { ANONYMOUS } from "../../src/protocol/identity.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { MAIN } from "../support/cli.ts";
 import { listen } from "../support/listen.ts";
@@ -41,11 +41,11 @@ test("for a real etcd, the page waits only once for a member that does not answe
   // A member speaks etcd's protocol too.
   const node = await openNode();
   const endpoints = [`http://127.0.0.1:${port}`, node.clientUrl!.replace("ws", "http")];
-  const page = await EtcdPage.open({ endpoints, tls: undefined, dialTimeoutMs: 2_000 });
+  const page = await EtcdUiBackend.open({ endpoints, tls: undefined, dialTimeoutMs: 2_000 });
   onTestFinished(() => page.close());
   for (let i = 0; i < 2; i++)
     await new Promise((resolve, reject) =>
-      page.answer({ kind: "memberList" }, { timeoutMs: 5_000 }, NOBODY, { resolve, reject }),
+      page.dispatch({ kind: "memberList" }, { timeoutMs: 5_000 }, ANONYMOUS, { resolve, reject }),
     );
   expect(asked).toBe(1);
 });

@@ -2,7 +2,7 @@ import { createServer as createHttpServer } from "node:http";
 import { createServer as createHttp2Server } from "node:http2";
 import { createServer, type Socket } from "node:net";
 import { expect, test } from "vitest";
-import { serverAt } from "../../src/node/connect-etcd.ts";
+import { detectServer } from "../../src/node/connect-etcd.ts";
 import { listen } from "../support/listen.ts";
 
 const silent = (socket: Socket): void => void socket.end("no HTTP\r\n");
@@ -24,6 +24,6 @@ test.each<[string | undefined, string, (socket: Socket) => void]>([
     connections.shift()?.(socket);
   });
   const url = `ws://127.0.0.1:${await listen(server)}`;
-  expect(await serverAt(url, { timeoutMs: 10_000 })).toBe(expected);
+  expect(await detectServer(url, { timeoutMs: 10_000 })).toBe(expected);
   expect(connections).toEqual([]);
 });

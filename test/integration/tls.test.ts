@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { request } from "node:https";
 import { join } from "node:path";
 import { afterAll, describe, expect, test, vi } from "vitest";
-import { ownCertificates } from "../../src/cli/certificates.ts";
+import { autoTlsCertificates } from "../../src/cli/certificates.ts";
 import { connect, Node, type NodeOptions, type StaticMember } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { CertificateFolder } from "../support/certificates.ts";
@@ -109,7 +109,7 @@ test("members and clients that look at no certificates are encrypted without an 
   const peers: StaticMember[] = [0, 1].map((i) => ({ name: `n${i}`, clientUrl: urls[i]!, peerUrl: urls[i + 2]! }));
   const nodes = await Promise.all(
     peers.map(async ({ name }) => {
-      const tls = await ownCertificates(join(root, name), urls, { clients: true, members: true });
+      const tls = await autoTlsCertificates(join(root, name), urls, { clients: true, members: true });
       return Node.open({ name, peers, tls });
     }),
   );

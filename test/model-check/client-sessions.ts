@@ -12,7 +12,7 @@ import type { Response, ResultOf } from "../../src/protocol/responses.ts";
 import { type Proposal, Proposals } from "../../src/replica/proposals.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, sealEnvelope } from "../../src/state-machine/entry-codec.ts";
-import type { Applied, Machine } from "../../src/state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
 import type { ClientChannel } from "../../src/transport/client-channel.ts";
 import { bytes, envelopeOf, MemoryState, openMachine, text } from "../support/state.ts";
@@ -236,8 +236,8 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
   }
 
   #handOver(proposal: Proposal, way: Way, after = 0): void {
-    const { ref } = this.#proposals.handOver([proposal], "index" in way ? undefined : term(way.forwardedIn));
-    if ("index" in way) this.#proposals.placed(ref, { index: logIndex(way.index + after), term: term(way.term) });
+    const { ref } = this.#proposals.proposeBatch([proposal], "index" in way ? undefined : term(way.forwardedIn));
+    if ("index" in way) this.#proposals.appended(ref, { index: logIndex(way.index + after), term: term(way.term) });
     this.#offered.push({ ref, data: proposal.data });
   }
 }
@@ -265,7 +265,7 @@ interface FromMachine {
 
 class LiveMachine implements Live<ToMachine, FromMachine> {
   #state = new MemoryState();
-  #machine: Machine = openMachine(this.#state);
+  #machine: StateMachine = openMachine(this.#state);
   /** What the last flush has saved. */
   #disk = { state: new MemoryState(), applied: 0 };
   readonly #writes: number;
@@ -286,11 +286,11 @@ class LiveMachine implements Live<ToMachine, FromMachine> {
       this.#machine = openMachine(this.#state, this.#disk.applied);
     } else {
       const index = logIndex(this.#machine.applied.index + 1);
-      this.#machine.begin({ index, term: term(input.term), data: input.data, wanted: () => true });
+      this.#machine.begin({ index, term: term(input.term), data: input.data, isAwaited: () => true });
       while (applied === undefined) applied = this.#machine.step(1_000);
     }
     const { clientSessions, stateHash } = this.#machine;
-    const silent = clientSessions.silentSince(Infinity, 9);
+    const silent = clientSessions.idleSince(Infinity, 9);
     const content = `${stateHash} ${silent.map(({ id }) => print(clientSessions.record(id), ["client", "older", "newer"]))}`;
     return { applied, view: { applied: this.#machine.applied.index, content, writes: this.#count(), silent } };
   }

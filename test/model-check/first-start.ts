@@ -7,9 +7,9 @@ import { createHmac } from "node:crypto";
 import { type ErrorCode, StoreError } from "../../src/base/errors.ts";
 import { type ClusterId, type MemberId, memberId, NO_CLUSTER } from "../../src/base/ids.ts";
 import type { Member } from "../../src/protocol/key-value.ts";
-import { type InitialState, initialStateOf, joining, placeFor } from "../../src/replica/bootstrap.ts";
+import { findSelfIn, type InitialState, initialStateOf, joinState } from "../../src/replica/bootstrap.ts";
 import { FirstStart, type FirstStartStep } from "../../src/replica/first-start.ts";
-import { decodeHello, encodeHello, type Hello, isNew, mayTell } from "../../src/replica/hello.ts";
+import { decodeHello, encodeHello, type Hello, isNewlySeen, mayServeUnconfirmed } from "../../src/replica/hello.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
 import { type Model, Numbered, type World } from "./search.ts";
 
@@ -21,7 +21,7 @@ type ToStart =
   | { readonly kind: "connected"; readonly peer: MemberId }
   | { readonly kind: "refused"; readonly url: string; readonly code: ErrorCode }
   | { readonly kind: "told"; readonly clusterId: ClusterId; readonly members: readonly Member[] }
-  | { readonly kind: "notTold" | "remind" | "waitNoLonger" };
+  | { readonly kind: "onMemberListError" | "recheck" | "skipWait" };
 
 interface FromStart {
   readonly step: FirstStartStep;
@@ -31,7 +31,7 @@ interface FromStart {
 function nameOf(input: ToStart): string {
   switch (input.kind) {
     case "heard":
-      return `${input.peer} says ${input.hello.noted}`;
+      return `${input.peer} says ${input.hello.seenMembers}`;
     case "connected":
       return `${input.peer}`;
     case "refused":
@@ -48,7 +48,7 @@ class LiveStart implements Live<ToStart, FromStart> {
 
   take(input: ToStart): FromStart {
     const step = this.#take(input);
-    return { step, mayBegin: this.#start.mayBegin };
+    return { step, mayBegin: this.#start.mayStart };
   }
 
   #take(input: ToStart): FirstStartStep {
@@ -57,18 +57,18 @@ class LiveStart implements Live<ToStart, FromStart> {
         this.#start = new FirstStart(input.name, urlOf(NAMES.indexOf(input.name)), input.initial);
         return { kind: "wait" };
       case "heard":
-        this.#start.heard(input.peer, input.hello);
+        this.#start.onHello(input.peer, input.hello);
         return { kind: "wait" };
       case "connected":
         return this.#start.connected(input.peer);
       case "refused":
-        return this.#start.refused(input.url, new StoreError(input.code));
+        return this.#start.onRejected(input.url, new StoreError(input.code));
       case "told":
-        return this.#start.told(input.clusterId, input.members);
-      case "notTold":
-        return this.#start.notTold(new StoreError("UNAVAILABLE"));
-      case "remind":
-      case "waitNoLonger":
+        return this.#start.onMemberList(input.clusterId, input.members);
+      case "onMemberListError":
+        return this.#start.onMemberListError(new StoreError("UNAVAILABLE"));
+      case "recheck":
+      case "skipWait":
         return this.#start[input.kind]();
     }
   }
@@ -89,7 +89,7 @@ interface Directory {
   /** How many entries of the log it has. -1 for a member that joins: it does not even have the founders' configuration. */
   readonly has: number;
   readonly members: readonly Member[];
-  readonly noted: readonly MemberId[];
+  readonly seenMembers: readonly MemberId[];
   /** The directories of the members that it has been connected to. */
   readonly met: readonly string[];
 }
@@ -116,8 +116,8 @@ interface Machine {
 function nameOfMachine({ phase, lives, directory, check }: Machine): string {
   const name = check === undefined ? "" : `${check.state} ${check.asks} ${check.isWarned}`;
   if (directory === undefined) return `${phase} ${lives} ${name}`;
-  const { id, clusterId, life, has, members, noted, met } = directory;
-  return `${phase} ${lives} ${id} ${clusterId} ${life} ${has} ${noted} ${met} ${has < 0 ? print(members) : ""}`;
+  const { id, clusterId, life, has, members, seenMembers, met } = directory;
+  return `${phase} ${lives} ${id} ${clusterId} ${life} ${has} ${seenMembers} ${met} ${has < 0 ? print(members) : ""}`;
 }
 
 const OFF: Machine = { phase: "off", lives: 0, directory: undefined, check: undefined };
@@ -311,10 +311,10 @@ export class FirstStartModel implements Model {
         this.#connect(world, all, i, argument >> 2, argument % 4);
         break;
       case REMIND:
-        this.#toStart(world, all, i, { kind: "remind" });
+        this.#toStart(world, all, i, { kind: "recheck" });
         break;
       case SKIP:
-        this.#toStart(world, all, i, { kind: "waitNoLonger" });
+        this.#toStart(world, all, i, { kind: "skipWait" });
         break;
       case ANSWER:
         this.#answer(world, all, i, argument === 1);
@@ -323,7 +323,15 @@ export class FirstStartModel implements Model {
         if (check!.isWarned)
           throw new Error(`start-forgot: ${name} has lost its data, was told so, and begins without it`);
         const { memberId: id, clusterId, base, members } = check!.initial;
-        const created = { id, clusterId, life: lives + 1, has: base.index === 0 ? -1 : 0, members, noted: [], met: [] };
+        const created = {
+          id,
+          clusterId,
+          life: lives + 1,
+          has: base.index === 0 ? -1 : 0,
+          members,
+          seenMembers: [],
+          met: [],
+        };
         all[i] = { phase: "runs", lives: lives + 1, directory: created, check: undefined };
         break;
       }
@@ -373,8 +381,8 @@ export class FirstStartModel implements Model {
     const { clusterId } = asked;
     const members = this.#membersOf(world, asked);
     try {
-      const { id } = placeFor(NAMES[i]!, urlOf(i), members);
-      this.#check(all, i, joining({ id, clusterId, members }));
+      const { id } = findSelfIn(NAMES[i]!, urlOf(i), members);
+      this.#check(all, i, joinState({ id, clusterId, members }));
     } catch (error) {
       if (!StoreError.is(error)) throw error;
     }
@@ -394,7 +402,7 @@ export class FirstStartModel implements Model {
     if (check === undefined) return;
     const { next: state, out } = this.#starts.step(check.state, nameOf(input), () => input);
     const { step, mayBegin } = out;
-    let asks = input.kind === "told" || input.kind === "notTold" ? undefined : check.asks;
+    let asks = input.kind === "told" || input.kind === "onMemberListError" ? undefined : check.asks;
     if (step.kind === "ask") asks = machineAt([step.url]);
     const hasDecided = mayBegin && (phase === "begins" || step.kind === "begin");
     all[i] = { ...machine, phase: hasDecided ? "begins" : "checks", check: { ...check, state, asks } };
@@ -415,10 +423,10 @@ export class FirstStartModel implements Model {
       const hasLeader = all.some((_, l) => (l === j || isLinked(world, l, j)) && this.#leads(world, all, l));
       const own = this.#membersOf(world, asked.directory!);
       if (isConfirmed && hasLeader) members = latest;
-      else if (!isConfirmed && mayTell(own)) members = own;
+      else if (!isConfirmed && mayServeUnconfirmed(own)) members = own;
     }
     const clusterId = asked?.directory?.clusterId;
-    if (members === undefined) this.#toStart(world, all, i, { kind: "notTold" });
+    if (members === undefined) this.#toStart(world, all, i, { kind: "onMemberListError" });
     else this.#toStart(world, all, i, { kind: "told", clusterId: clusterId!, members });
   }
 
@@ -490,7 +498,7 @@ export class FirstStartModel implements Model {
   }
 
   #helloOf({ directory }: Machine): Hello {
-    return { holdsData: directory !== undefined, noted: directory?.noted ?? [], clusterId: NO_CLUSTER };
+    return { holdsData: directory !== undefined, seenMembers: directory?.seenMembers ?? [], clusterId: NO_CLUSTER };
   }
 
   /** Member i hears what member j remembers. */
@@ -505,9 +513,9 @@ export class FirstStartModel implements Model {
     const hello = decodeHello(encodeHello(said));
     const { directory } = all[i]!;
     if (directory === undefined) this.#toStart(world, all, i, { kind: "heard", peer, hello });
-    else if (isNew(new Set(directory.noted), peer, hello)) {
-      const noted = [...directory.noted, peer].sort();
-      all[i] = { ...all[i]!, directory: { ...directory, noted } };
+    else if (isNewlySeen(new Set(directory.seenMembers), peer, hello)) {
+      const seenMembers = [...directory.seenMembers, peer].sort();
+      all[i] = { ...all[i]!, directory: { ...directory, seenMembers } };
     }
   }
 

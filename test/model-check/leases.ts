@@ -5,18 +5,18 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { StoreError } from "../../src/base/errors.ts";
 import { type LeaseId, type LogIndex, leaseId, logIndex, memberId, type Term, term } from "../../src/base/ids.ts";
-import { type Clock, steady, type Timer } from "../../src/platform/clock.ts";
-import { THE_MEMBER } from "../../src/protocol/identity.ts";
+import { type Clock, fixedRateTimer, type Timer } from "../../src/platform/clock.ts";
+import { SYSTEM_USER } from "../../src/protocol/identity.ts";
 import type { LeaseKeepAliveResult } from "../../src/protocol/responses.ts";
 import type { Entry as RaftEntry } from "../../src/raft/entry.ts";
 import type { SoftState } from "../../src/raft/ready.ts";
-import { Revokes } from "../../src/replica/pending-revokes.ts";
+import { PendingRevokes } from "../../src/replica/pending-revokes.ts";
 import { Proposals } from "../../src/replica/proposals.ts";
 import { Reads } from "../../src/replica/reads.ts";
-import { LeaseKeeper } from "../../src/server/background/lease-expiry.ts";
+import { LeaseExpirer } from "../../src/server/background/lease-expiry.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, sealEnvelope } from "../../src/state-machine/entry-codec.ts";
-import type { Applied, Machine } from "../../src/state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
 import { envelopeOf, MemoryState, openMachine, put } from "../support/state.ts";
 import { type Entry, Logs } from "./log.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
@@ -101,7 +101,7 @@ class TurnClock implements Clock {
   }
 
   every(ms: number, callback: () => void): Timer {
-    return steady(this, ms, callback);
+    return fixedRateTimer(this, ms, callback);
   }
 
   defer(callback: () => void): void {
@@ -134,14 +134,14 @@ class Member implements Live<Input & Moment, Output> {
   readonly #id: number;
   readonly #state = new MemoryState();
   readonly #clock = new TurnClock();
-  #machine: Machine = openMachine(this.#state);
+  #machine: StateMachine = openMachine(this.#state);
   #soft: SoftState;
   #proposals = new Proposals(1);
   #reads = new Reads(1);
-  #revokes = new Revokes((index) => this.#committed[index]);
+  #revokes = new PendingRevokes((index) => this.#committed[index]);
   /** By index. */
   #committed: RaftEntry[] = [];
-  #keeper!: LeaseKeeper;
+  #keeper!: LeaseExpirer;
   /** The reads under way, and the functions that wait for them. */
   #asked: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
   readonly #askers = new Set<{ readonly name: string; readonly round: number }>();
@@ -183,7 +183,7 @@ class Member implements Live<Input & Moment, Output> {
         this.#soft = input.soft;
         this.#reads.leaderChanged();
         this.#asked = [];
-        this.#keeper.led();
+        this.#keeper.onRoleChange();
         break;
       case "apply":
         this.#apply(input.entry, input.isNewTerm);
@@ -245,7 +245,7 @@ class Member implements Live<Input & Moment, Output> {
 
   #keep(): void {
     const member = this;
-    this.#keeper = new LeaseKeeper({
+    this.#keeper = new LeaseExpirer({
       clock: this.#clock,
       random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
       electionTimeoutMs: 1_000,
@@ -260,15 +260,15 @@ class Member implements Live<Input & Moment, Output> {
           return member.#machine;
         },
         atBoundary: (callback) => callback(),
-        ask: () => Promise.reject(new Error("the holder asks the leader itself")),
-        propose: (command, _, { onlyIn } = {}) => this.#propose(command, onlyIn),
+        callPeer: () => Promise.reject(new Error("the holder asks the leader itself")),
+        propose: (command, _, { onlyInTerm } = {}) => this.#propose(command, onlyInTerm),
         linearizable: (deadline, lease) => {
           const name = `${RENEWAL.getStore()} ${lease} ${this.#soft.term} ${this.#machine.applied.term}`;
           const asker = { name, round: this.#rounds };
           this.#askers.add(asker);
-          const mayEnd = (one: LeaseId, index: LogIndex): boolean =>
-            this.#revokes.mayEnd(one, this.#machine.applied.index, index);
-          const overtakes = lease === undefined ? undefined : (index: LogIndex) => !mayEnd(lease, index);
+          const mayRevoke = (one: LeaseId, index: LogIndex): boolean =>
+            this.#revokes.mayRevoke(one, this.#machine.applied.index, index);
+          const overtakes = lease === undefined ? undefined : (index: LogIndex) => !mayRevoke(lease, index);
           // Its timers run again after a second or more, which is later than any deadline.
           return this.#reads
             .wait(deadline < Infinity ? 0 : deadline, overtakes)
@@ -294,21 +294,21 @@ class Member implements Live<Input & Moment, Output> {
     }
   }
 
-  #propose(command: Command, onlyIn: Term | undefined): Promise<Applied> {
+  #propose(command: Command, onlyInTerm: Term | undefined): Promise<Applied> {
     return new Promise((resolve, reject) => {
       const proposals = this.#proposals;
       const { role, term: now } = this.#soft;
       const index = logIndex(this.#moment.next + this.#proposed.length);
       // The place in the log, so that equal logs have equal entries.
       const ref = 1_000 * now + index;
-      const sealed = sealEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: THE_MEMBER });
-      const proposal = proposals.add(sealed, Infinity, { resolve, reject }, { onlyIn });
-      if (role !== "leader" || (onlyIn ?? now) !== now) {
-        proposals.outOfTerm(proposal);
+      const sealed = sealEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: SYSTEM_USER });
+      const proposal = proposals.add(sealed, Infinity, { resolve, reject }, { onlyInTerm });
+      if (role !== "leader" || (onlyInTerm ?? now) !== now) {
+        proposals.rejectWrongTerm(proposal);
         return;
       }
       this.#proposed.push(sealed.data);
-      proposals.placed(proposals.handOver([proposal], undefined).ref, { index, term: now });
+      proposals.appended(proposals.proposeBatch([proposal], undefined).ref, { index, term: now });
     });
   }
 
@@ -332,13 +332,13 @@ class Member implements Live<Input & Moment, Output> {
 
   #apply({ term: inTerm, data }: Entry, isNewTerm: boolean): void {
     const index = logIndex(this.#machine.applied.index + 1);
-    this.#machine.begin({ index, term: term(inTerm), data, wanted: this.#proposals.waits });
+    this.#machine.begin({ index, term: term(inTerm), data, isAwaited: this.#proposals.isPending });
     let applied: Applied | undefined;
     while (applied === undefined) applied = this.#machine.step(1_000);
     this.#proposals.applied(applied);
     if (isNewTerm) {
       this.#proposals.newTermApplied(term(inTerm));
-      this.#keeper.termApplied();
+      this.#keeper.onTermApplied();
     }
     this.#reads.applied(index);
   }
@@ -346,8 +346,8 @@ class Member implements Live<Input & Moment, Output> {
   #restart(): void {
     const stopped = new StoreError("STOPPED");
     this.#keeper.stop();
-    this.#proposals.endAll("STOPPED", stopped);
-    this.#reads.endAll(stopped);
+    this.#proposals.failAll("STOPPED", stopped);
+    this.#reads.failAll(stopped);
     this.#machine.save();
     this.#machine = openMachine(this.#state, this.#machine.applied.index);
     this.#proposals = new Proposals(2);
@@ -361,7 +361,18 @@ class Member implements Live<Input & Moment, Output> {
  * Fields that do not tell what happens next: the keeper's options, what the state hash covers, counts, and the numbers of calls, which
  * follow from their places in the log.
  */
-const WITHOUT = ["_o_", "_records", "_inheritedAt", "askedAt", "renew", "_failed", "ref", "data", "nextRef", "_next"];
+const WITHOUT = [
+  "_o_",
+  "_records",
+  "_inheritedAt",
+  "requestedAt",
+  "renew",
+  "_failed",
+  "ref",
+  "data",
+  "nextRef",
+  "_next",
+];
 
 const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
   role: leader === member ? "leader" : "follower",
@@ -439,12 +450,12 @@ export class LeasesModel implements Model {
     }
     for (const leader of leaders) if (world[at(leader, TURNED)]! < world[NOW]!) add(TURN, leader);
     if (logs.open(log) > 0) add(COMMIT);
-    const isQuiet = events.length === 0;
+    const isUnchanged = events.length === 0;
     if (this.#has(world, "seconds")) {
-      if (isQuiet) add(SECOND);
+      if (isUnchanged) add(SECOND);
       else if (this.#has(world, "late")) add(LATE);
-      if (isQuiet && this.#has(world, "slow")) for (const leader of leaders) add(SLOW, leader);
-    } else if (isQuiet) add(END);
+      if (isUnchanged && this.#has(world, "slow")) for (const leader of leaders) add(SLOW, leader);
+    } else if (isUnchanged) add(END);
     if (this.#has(world, "renew")) for (const leader of leaders) add(RENEW, leader);
     if (this.#has(world, "elect"))
       for (const member of MEMBERS) if (!logs.isBehind(log, member)) this.#elections(world, member, add);

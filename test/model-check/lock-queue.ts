@@ -427,7 +427,7 @@ class LiveProgram implements Live<ToProgram, View> {
             ? ({ ok: false, error: answer } as const)
             : ({ ok: true, result: answer.result as Result } as const);
         const envelope = envelopeOf(request as Command);
-        queues.applied?.({ index: logIndex(1), term: term(1), position: 0, isLast: true, envelope, outcome });
+        queues.onApplied?.({ index: logIndex(1), term: term(1), position: 0, isLast: true, envelope, outcome });
       },
       state: () => print(queues, ["_o_"]),
     };

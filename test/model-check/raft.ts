@@ -197,7 +197,7 @@ interface OpenInflights {
 /** Private fields: see open.ts. */
 interface OpenRaft {
   readonly _core_raft: {
-    readonly writes: { _handedSeq_writes: number; readonly _outstanding_writes: { seq: number }[] };
+    readonly writes: { _lastSeq_inflight_writes: number; readonly _inFlight_inflight_writes: { seq: number }[] };
     readonly peers: readonly { readonly inflights: OpenInflights }[];
     readonly log: { readonly _entries_log: readonly Entry[] };
   };
@@ -206,8 +206,8 @@ interface OpenRaft {
 /** Numbers that only name things begin anew, so that equal states look equal. */
 function tidy(node: SimNode): void {
   const { writes, peers } = (node.raft as unknown as OpenRaft)._core_raft;
-  writes._handedSeq_writes = writes._outstanding_writes.length;
-  writes._outstanding_writes.forEach((write, i) => {
+  writes._lastSeq_inflight_writes = writes._inFlight_inflight_writes.length;
+  writes._inFlight_inflight_writes.forEach((write, i) => {
     write.seq = i + 1;
   });
   node.writing = node.writing.map((batch, i) => ({ ...batch, seq: i + 1 }));
@@ -426,7 +426,7 @@ export class RaftModel implements Model {
     const busy = calm
       ? views.findIndex(({ writes, applies, holds }, n) => ((writes > 0 || applies) && !isSlow(n)) || holds)
       : -1;
-    const isQuiet = !calm || (busy < 0 && (world.length === rest || world[rest]! < 0));
+    const isUnchanged = !calm || (busy < 0 && (world.length === rest || world[rest]! < 0));
     views.forEach(({ writes, applies, holds }, n) => {
       if (calm && n !== busy && !isSlow(n)) return;
       if (writes > 0) add("write", n, 0);
@@ -453,7 +453,7 @@ export class RaftModel implements Model {
       views.forEach(({ follows }, n) => {
         if (follows) add("read", n, refs);
       });
-    if (!isQuiet) return events;
+    if (!isUnchanged) return events;
     views.forEach(({ leads, applied, base }, n) => {
       if (left("release") && applied > base) add("release", n, 0);
       if (!leads) {

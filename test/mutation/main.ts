@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../scripts/arguments.ts";
 import { plant, readSources } from "../support/mutate.ts";
-import type { Finding, Probe } from "./probe.ts";
+import type { HealthIssue, Probe } from "./probe.ts";
 import { MUTANTS } from "./table.ts";
 
 const USAGE = `usage: npm run test:mutation -- [--only ID[,ID]] [--json] [--no-baseline]
@@ -43,7 +43,7 @@ function copyProject(): string {
 }
 
 /** A probe that says nothing within the limit is a finding of its own: too slow, or hanging. */
-function run(dir: string, probe: Probe): Promise<Finding> {
+function run(dir: string, probe: Probe): Promise<HealthIssue> {
   return new Promise((resolve) => {
     const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];
     const child = spawn(process.execPath, args, { cwd: dir, stdio: ["ignore", "pipe", "pipe"] });
@@ -59,7 +59,7 @@ function run(dir: string, probe: Probe): Promise<Finding> {
     child.once("exit", (code, signal) => {
       clearTimeout(timer);
       try {
-        resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as Finding);
+        resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as HealthIssue);
       } catch {
         const why = signal === null ? `ended with code ${code}: ${err.slice(-400)}` : "no verdict in time";
         resolve({ verdict: "crash", promise: "", message: why, seed: 0 });
@@ -93,7 +93,7 @@ async function main(): Promise<number> {
     });
   }
   const rows: Row[] = [];
-  const baselines: { readonly probe: Probe; readonly seconds: number; readonly finding: Finding }[] = [];
+  const baselines: { readonly probe: Probe; readonly seconds: number; readonly finding: HealthIssue }[] = [];
   try {
     for (const mutant of mutants) plant(mutant, sources);
     if (!values["no-baseline"]) {

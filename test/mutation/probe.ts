@@ -24,7 +24,7 @@ export type Probe =
   /** Whole clusters. */
   | { readonly kind: "sim"; readonly seeds: readonly number[]; readonly options: Omit<SimOptions, "seed"> };
 
-export interface Finding {
+export interface HealthIssue {
   readonly verdict: "ok" | "violation" | "crash";
   readonly promise: string;
   readonly message: string;
@@ -38,7 +38,7 @@ const SHRUNK_STEPS_MAX = 6;
 /** Verdicts of a simulation that say little by themselves: another one that was broken too is named before them. */
 const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
 
-export async function runProbe(probe: Probe): Promise<Finding> {
+export async function runProbe(probe: Probe): Promise<HealthIssue> {
   if (probe.kind === "core") {
     const first = probe.first ?? 1;
     for (let seed = first; seed < first + probe.seeds; seed++) {
@@ -73,7 +73,7 @@ export async function runProbe(probe: Probe): Promise<Finding> {
   return { verdict: "ok", promise: "", message: "", seed: 0 };
 }
 
-async function propertyProbe(name: PropertyName): Promise<Finding> {
+async function propertyProbe(name: PropertyName): Promise<HealthIssue> {
   const { counterexample, errorInstance, seed } = await checkProperty(name);
   if (counterexample === null) return { verdict: "ok", promise: "", message: "", seed: 0 };
   const [steps] = counterexample;
@@ -82,7 +82,7 @@ async function propertyProbe(name: PropertyName): Promise<Finding> {
   return { verdict: isFound ? "violation" : "crash", promise, message: `${promise}: ${JSON.stringify(steps)}`, seed };
 }
 
-async function smallProbe(names: readonly string[]): Promise<Finding> {
+async function smallProbe(names: readonly string[]): Promise<HealthIssue> {
   for (const name of names) {
     const { broken } = await search(await caseOf(name).model());
     if (broken === undefined) continue;
@@ -107,7 +107,7 @@ const BROKEN =
   /^(Assertion|Invariant)Error|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of /;
 
 /** A failed expectation or a broken invariant is a verdict; anything else that a test ends with is none. */
-function ruleProbe(file: string, name: string): Finding {
+function ruleProbe(file: string, name: string): HealthIssue {
   // The copy has no build, and these tests need none.
   const args = [
     "node_modules/vitest/vitest.mjs",

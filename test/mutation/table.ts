@@ -132,7 +132,7 @@ export const MUTANTS: readonly Mutant[] = [
     "acts on rejections that are late",
     ["B24"],
     { in: "handleRejection", find: "rejected !== peer.next - 1", replace: "rejected < 0" },
-    { in: "handleRejection", find: "Math.min(rejected, floor + 1)", replace: "rejected + 1" },
+    { in: "handleRejection", find: "Math.min(rejected, lastMatch + 1)", replace: "rejected + 1" },
   ),
   rule(
     core("a12-ignore-sessions", "counts acknowledgements of a member that was removed since", ["B24"], {
@@ -156,10 +156,14 @@ export const MUTANTS: readonly Mutant[] = [
     "a15-count-unsynced-self",
     "the leader counts its own copy before it is durable",
     ["B09"],
-    { in: "ownProgress", find: "core.writes.durableIndex < self.match", replace: "false" },
-    { in: "ownProgress", find: "self.match = core.writes.durableIndex", replace: "self.match = core.log.lastIndex" },
-    { in: "sendAppends", find: "core.sendDue = false;", replace: "core.sendDue = false; ownProgress(core);" },
-    { in: "CoreState.checkPointers", find: "match > writes.durableIndex", replace: "false" },
+    { in: "updateOwnProgress", find: "core.writes.durableIndex < self.match", replace: "false" },
+    {
+      in: "updateOwnProgress",
+      find: "self.match = core.writes.durableIndex",
+      replace: "self.match = core.log.lastIndex",
+    },
+    { in: "sendAppends", find: "core.sendDue = false;", replace: "core.sendDue = false; updateOwnProgress(core);" },
+    { in: "CoreState.checkInvariants", find: "match > writes.durableIndex", replace: "false" },
   ),
   core("e5-no-log-check", "votes for a candidate whose log is behind", [], {
     in: "decideVote",
@@ -176,7 +180,7 @@ export const MUTANTS: readonly Mutant[] = [
   rule(
     core("e14-early-vote-request", "asks for votes before its log and its term are on disk", ["B54"], {
       in: "requestVotes",
-      find: "core.sendAfter(id, message)",
+      find: "core.sendAfterPersist(id, message)",
       replace: "core.send(id, message)",
     }),
     "election",
@@ -188,7 +192,7 @@ export const MUTANTS: readonly Mutant[] = [
       "a3-cut-always",
       "cuts the log at the first entry of each append",
       [],
-      { in: "handleAppend", find: "log.matching(entries)", replace: "0" },
+      { in: "handleAppend", find: "log.countMatching(entries)", replace: "0" },
       { in: "CoreState.truncateFrom", find: "if (index <= this.commit)", replace: "if (index < 0)" },
     ),
   ),
@@ -239,7 +243,7 @@ export const MUTANTS: readonly Mutant[] = [
   small(
     "elections",
     core("m13-hint-without-term", "takes a hint about a committed entry for its own entry of another term", [], {
-      in: "takeCommitHint",
+      in: "applyCommitHint",
       find: "core.log.termAt(message.commit) !== message.commitTerm",
       replace: "core.log.termAt(message.commit) === undefined",
     }),
@@ -255,7 +259,7 @@ export const MUTANTS: readonly Mutant[] = [
   small(
     "last-member",
     core("t6-heed-old-leader", "takes appends of an older term", [], {
-      in: "Raft.#meetTerm",
+      in: "Raft.#checkTerm",
       find: 'return kind === "requestPreVote";',
       replace: 'return kind === "requestPreVote" || kind === "append";',
     }),
@@ -275,8 +279,8 @@ export const MUTANTS: readonly Mutant[] = [
   }),
   core("f2-stuck-window", "a full window is never asked about", ["B40"], {
     in: "sendTo",
-    find: "(peer.force || (tell && !waits))",
-    replace: "tell && !waits",
+    find: "(peer.force || (hasCommitUpdate && !waits))",
+    replace: "hasCommitUpdate && !waits",
   }),
   core("f3-stuck-probe", "a heartbeat's answer does not resume a paused probe", ["B40"], {
     in: "handleHeartbeatResponse",
@@ -310,14 +314,14 @@ export const MUTANTS: readonly Mutant[] = [
       "campaigns with a committed change unapplied",
       ["B25"],
       { in: "promotable", find: "!confChangePending(core)", replace: "true" },
-      { in: "takeCommitHint", find: "confChangePending(core)", replace: "false" },
+      { in: "applyCommitHint", find: "confChangePending(core)", replace: "false" },
     ),
     "reconfigure",
     "M9, B25",
   ),
   core("n9-keep-old-tail", "a snapshot lets what was durable of the old log stand", ["B21"], {
     in: "handleInstall",
-    find: "core.writes.clip(index - 1);",
+    find: "core.writes.truncateAfter(index - 1);",
     replace: "",
   }),
   core("q4-applied-jumps", "the apply cursor follows the commit instead of what was handed out", ["B19"], {
@@ -343,7 +347,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   {
     ...core("r6-answers-alone", "a leader without a quorum answers reads alone", ["B02", "B03"], {
-      in: "answersAlone",
+      in: "canConfirmAlone",
       find: "!isJoint(conf) && conf.voters.length === 1 && conf.voters[0] === core.id",
       replace: "(isJoint(conf) || conf.voters.length <= 2)",
     }),
@@ -353,15 +357,15 @@ export const MUTANTS: readonly Mutant[] = [
     "t4-ignore-refusal-term",
     "the term of a refused pre-vote is ignored",
     ["B31"],
-    { in: "Raft.#meetTerm", find: "&& message.granted", replace: "" },
-    { in: "Raft.#meetTerm", find: "answerStaleLeader(core, from)", replace: "{}" },
+    { in: "Raft.#checkTerm", find: "&& message.granted", replace: "" },
+    { in: "Raft.#checkTerm", find: "rejectStaleLeader(core, from)", replace: "{}" },
   ),
   core(
     "u2-leak",
     "bytes of applied entries go on counting against the bound",
     ["B41"],
     { in: "Raft.applied", find: "-= entry.data.length", replace: "-= entry.data.length >> 1" },
-    { in: "CoreState.checkPointers", find: "applied === log.lastIndex", replace: "false" },
+    { in: "CoreState.checkInvariants", find: "applied === log.lastIndex", replace: "false" },
   ),
   rule(
     core(
@@ -369,18 +373,18 @@ export const MUTANTS: readonly Mutant[] = [
       "an acknowledgement outlives the entries that it was for",
       [],
       { in: "CoreState.withdrawAcks", find: "this.messagesAfter.length === 0", replace: "from >= 0" },
-      { in: "CoreState.checkPromises", find: "message.index <= last", replace: "last >= 0" },
+      { in: "CoreState.checkAcks", find: "message.index <= last", replace: "last >= 0" },
     ),
     "replication",
     "V10: an acknowledgement of entries",
   ),
   core("w-ack-before-write", "promises leave without waiting for the disk", ["B10", "B11"], {
-    in: "CoreState.sendAfter",
+    in: "CoreState.sendAfterPersist",
     find: "messagesAfter",
     replace: "messages",
   }),
   core("w5-no-clip", "a completed write vouches for entries that took the place of its own", ["B17"], {
-    in: "Writes.clip",
+    in: "Writes.truncateAfter",
     find: "write.last = last",
     replace: "{}",
   }),
@@ -389,7 +393,7 @@ export const MUTANTS: readonly Mutant[] = [
     "applies what its own disk does not hold yet",
     ["B09"],
     { in: "Raft.#takeCommitted", find: "core.writes.durableIndex", replace: "core.log.lastIndex" },
-    { in: "CoreState.checkPointers", find: "handedOut > writes.durableIndex", replace: "false" },
+    { in: "CoreState.checkInvariants", find: "handedOut > writes.durableIndex", replace: "false" },
   ),
   {
     id: "r3-position-reused",
@@ -556,7 +560,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "k-range-ends-early",
     what: "a range leaves out the last leaf of keys",
-    edits: [{ in: "KeyOrder.#gather", find: "i <= to", replace: "i < to" }],
+    edits: [{ in: "BTree.#collect", find: "i <= to", replace: "i < to" }],
     probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "holds thousands of keys" },
   },
   {
@@ -574,13 +578,15 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-dropped-comes-back",
     what: "a run is read without its note, and a restart finds revisions again that a compaction dropped",
-    edits: [{ in: "Unpacker.take", find: "(dropped !== undefined && isSet(dropped, place))", replace: "false" }],
+    edits: [{ in: "Unpacker.take", find: "(dropped !== undefined && isSet(dropped, slot))", replace: "false" }],
     probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "what is packed is found" },
   },
   {
     id: "s-run-out-of-step",
     what: "a run that is written again leaves no place for what was dropped, so those behind it answer for each other",
-    edits: [{ in: "Block.rewritten", find: "put32(record, to, GONE);\n        to += RECORD_CRC_BYTES;", replace: "" }],
+    edits: [
+      { in: "Block.rewritten", find: "put32(record, to, REMOVED);\n        to += RECORD_CRC_BYTES;", replace: "" },
+    ],
     probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "golden bytes" },
   },
   {
@@ -588,7 +594,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the sums of the state lose the note of a run, and the next start calls the state damaged",
     edits: [
       {
-        in: "StateBackend.#thin",
+        in: "StateBackend.#persistDrops",
         find: "if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);",
         replace: "",
       },
@@ -598,7 +604,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-values-go-uncounted",
     what: "a start removes a segment of the log before it has counted the values in it that are in use",
-    edits: [{ in: "Values.released", find: "this.#isCounted && segment.last < 0", replace: "segment.last < 0" }],
+    edits: [{ in: "ValueLog.onReleased", find: "this.#isCounted && segment.last < 0", replace: "segment.last < 0" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "are counted before" },
   },
   {
@@ -616,31 +622,31 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-dead-value-moves",
     what: "values that were dropped move with the others, and their space never comes back",
-    edits: [{ in: "StateBackend.#move", find: "|| block.isDropped(place)", replace: "" }],
+    edits: [{ in: "StateBackend.#relocateValues", find: "|| block.isDropped(slot)", replace: "" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "dead ones take no more space" },
   },
   {
     id: "s-value-moves-twice",
     what: "a value that has moved moves again with its neighbours, and is written over and over",
-    edits: [{ in: "StateBackend.#move", find: "pointerIn(record).segment === from.name", replace: "true" }],
+    edits: [{ in: "StateBackend.#relocateValues", find: "pointerIn(record).segment === from.name", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a quarter as often" },
   },
   {
     id: "s-moved-value-keeps-its-place",
     what: "a value that moves while its neighbours are dropped is looked for at its old place",
-    edits: [{ in: "StateBackend.#gather", find: "moved.get(thin)", replace: "undefined" }],
+    edits: [{ in: "StateBackend.#buildBatch", find: "moved.get(shrunkBlock)", replace: "undefined" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "survive a crash" },
   },
   {
     id: "s-segment-goes-too-early",
     what: "a segment is removed as soon as half of it is dead",
-    edits: [{ in: "Values.sweep", find: "one.living === 0 &&", replace: "2 * one.living < one.bytes &&" }],
+    edits: [{ in: "ValueLog.sweep", find: "one.liveBytes === 0 &&", replace: "2 * one.liveBytes < one.bytes &&" }],
     probe: KV_CRASH,
   },
   {
     id: "s-value-in-a-cut-log",
     what: "the state refers to the record that an entry had before it was cut off and written again",
-    edits: [{ in: "Values.logged", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
+    edits: [{ in: "ValueLog.onEntryWritten", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "written again after a cut" },
   },
   {
@@ -664,13 +670,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "g-lost-in-part",
     what: "an entry of a deposed leader is overwritten, and only the first of its callers hears of it",
-    edits: [{ in: "Proposals.applied", find: "of placed.proposals", replace: "of placed.proposals.slice(0, 1)" }],
+    edits: [{ in: "Proposals.applied", find: "of appended.proposals", replace: "of appended.proposals.slice(0, 1)" }],
     probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "is lost whole" },
   },
   {
     id: "g-registrations-share",
     what: "two clients register in one entry, and get one id",
-    edits: [{ in: "mayShare", find: "default:\n      return false;", replace: "default:\n      return true;" }],
+    edits: [{ in: "canBatch", find: "default:\n      return false;", replace: "default:\n      return true;" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/entry-codec.test.ts",
@@ -680,7 +686,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "g-half-an-entry-counts",
     what: "an entry counts as applied after its first request: a flush in its middle loses or repeats the others",
-    edits: [{ in: "Machine.#finish", find: "position + 1 >= this.#envelopes.length", replace: "true" }],
+    edits: [{ in: "StateMachine.#finish", find: "position + 1 >= this.#envelopes.length", replace: "true" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/machine.test.ts",
@@ -691,7 +697,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "m-apply-looks-at-waiters",
     catalogue: ["B46"],
     what: "what an entry does depends on whether somebody waits for it on this member",
-    edits: [{ in: "Store.deleteRange", find: "!keys.isLive(key)", replace: "!keys.isLive(key) && room.wanted" }],
+    edits: [{ in: "Store.deleteRange", find: "!keys.isLive(key)", replace: "!keys.isLive(key) && resultLimit.wanted" }],
     probe: KV_QUIET,
   },
   {
@@ -714,8 +720,8 @@ export const MUTANTS: readonly Mutant[] = [
     what: "what a deposed leader still wants to revoke is forwarded, and applied",
     edits: [
       { in: "applyLeaseRevoke", find: "command.term !== term", replace: "false" },
-      { in: "LeaseKeeper.#revoke", find: "{ onlyIn: term }", replace: "{}" },
-      { in: "LeaseKeeper.#round", find: "!late", replace: "true" },
+      { in: "LeaseExpirer.#revoke", find: "{ onlyInTerm: term }", replace: "{}" },
+      { in: "LeaseExpirer.#round", find: "!late", replace: "true" },
     ],
     probe: sim(20, { seconds: 30, workload: "leases", faults: ["pause", "partition", "one-way partition"] }),
   },
@@ -725,7 +731,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a keep-alive is answered without a ReadIndex round: by a leader that others have deposed, too",
     edits: [
       {
-        in: "LeaseKeeper.#keepAlive",
+        in: "LeaseExpirer.#keepAlive",
         find: 'case "renewed": await replica.linearizable(deadline, id);',
         replace: 'case "renewed":',
       },
@@ -735,7 +741,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-overtaken-revoke",
     what: "a keep-alive overtakes the entry that ends its lease",
-    edits: [{ in: "Revokes.mayEnd", find: "return this.#entries.has(lease);", replace: "return false;" }],
+    edits: [{ in: "PendingRevokes.mayRevoke", find: "return this.#entries.has(lease);", replace: "return false;" }],
     probe: { kind: "rule", file: "test/robustness/simulation/leases.test.ts", name: "does not wait for a long delete" },
   },
   {
@@ -755,9 +761,9 @@ export const MUTANTS: readonly Mutant[] = [
     catalogue: ["B50"],
     what: "a member that starts again has forgotten which keys belong to which lease",
     edits: [
-      { in: "LessorLoader.finishing", find: "leaseOf.set(key, lease);", replace: "" },
-      { in: "LessorLoader.finishing", find: "lease.keys ??= new Set();", replace: "" },
-      { in: "LessorLoader.finishing", find: "lease.keys.add(key);", replace: "" },
+      { in: "LessorLoader.finishInSlices", find: "leaseOf.set(key, lease);", replace: "" },
+      { in: "LessorLoader.finishInSlices", find: "lease.keys ??= new Set();", replace: "" },
+      { in: "LessorLoader.finishInSlices", find: "lease.keys.add(key);", replace: "" },
     ],
     probe: LEASES_CRASH,
   },
@@ -807,7 +813,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a watch that lags behind a compaction goes on at it without a word",
     edits: [
       {
-        in: "WatchHub.#endCompacted",
+        in: "WatchHub.#cancelCompacted",
         find: "cursor.compacted = true;",
         replace: "cursor.next = compactRevision; this.#enqueue(cursor); return;",
       },
@@ -817,7 +823,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "h-resumed-watch-skips",
     what: "a watch that comes back passes over what is compacted, though its keys changed there",
-    edits: [{ in: "Store.isQuiet", find: "if (isChanged) return false;", replace: "if (isChanged) return true;" }],
+    edits: [{ in: "Store.isUnchanged", find: "if (isChanged) return false;", replace: "if (isChanged) return true;" }],
     probe: WATCHES_COMPACTED,
   },
   {
@@ -826,9 +832,9 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "WatchHub.#deliver",
-        find: "cursor.stream.send(cursor.id, stamp, { events });",
+        find: "cursor.stream.send(cursor.id, headerRevision, { events });",
         replace:
-          "{\n        if (events.length > 1) cursor.stream.send(cursor.id, stamp, { events: events.slice(0, 1) });\n        cursor.stream.send(cursor.id, stamp, { events: events.slice(events.length > 1 ? 1 : 0) });\n      }",
+          "{\n        if (events.length > 1) cursor.stream.send(cursor.id, headerRevision, { events: events.slice(0, 1) });\n        cursor.stream.send(cursor.id, headerRevision, { events: events.slice(events.length > 1 ? 1 : 0) });\n      }",
       },
     ],
     probe: WATCHES_QUIET,
@@ -895,7 +901,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-leaves-unsure",
     what: "a program that gives up does not ask again whether its key is in the queue",
-    edits: [{ in: "Wait.persist", find: "this.#isHurried && !isUncertain", replace: "this.#isHurried" }],
+    edits: [{ in: "CallContext.retry", find: "this.#isAbandoned && !isUncertain", replace: "this.#isAbandoned" }],
     probe: LOCKS,
   },
   {
@@ -919,13 +925,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "f-remembers-nobody",
     what: "members do not remember which others they have seen with data",
-    edits: [{ in: "isNew", find: "holdsData && !noted.has(peer)", replace: "false" }],
+    edits: [{ in: "isNewlySeen", find: "holdsData && !seenMembers.has(peer)", replace: "false" }],
     probe: FIRST_STARTS,
   },
   {
     id: "f-last-words",
     what: "a member without data begins although another one has just said that it has seen it with data",
-    edits: [{ in: "FirstStart.mayBegin", find: "this.#lost === undefined", replace: "true" }],
+    edits: [{ in: "FirstStart.mayStart", find: "this.#dataLostError === undefined", replace: "true" }],
     probe: FIRST_STARTS,
   },
   {
@@ -947,7 +953,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-hands-out-its-lists",
     what: "a program in the member's process gets the member's own lists",
-    edits: [{ in: "copied", find: "ownResult(result)", replace: "result" }],
+    edits: [{ in: "copyResult", find: "cloneResult(result)", replace: "result" }],
     probe: {
       kind: "rule",
       file: "test/robustness/simulation/careless-programs.test.ts",
@@ -965,8 +971,8 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a write is checked where it is asked, but not at its place in the log",
     edits: [
       {
-        in: "Machine.#work",
-        find: "this.access.refusal(envelope.user, envelope.command)",
+        in: "StateMachine.#work",
+        find: "this.access.authorize(envelope.user, envelope.command)",
         replace: "undefined as StoreError | undefined",
       },
     ],
@@ -985,19 +991,19 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "u-watch-goes-on",
     what: "a watch goes on when its user has lost the right",
-    edits: [{ in: "Watches.applied", find: "this.#checkAll()", replace: "void 0" }],
+    edits: [{ in: "Watches.onApplied", find: "this.#checkAll()", replace: "void 0" }],
     probe: RIGHTS,
   },
   {
     id: "u-restore-forgets",
     what: "a restored cluster has no users, and is open to everybody",
-    edits: [{ in: "keptOf", find: "withoutUsers ? undefined : payload", replace: "undefined" }],
+    edits: [{ in: "restoredPayload", find: "withoutUsers ? undefined : payload", replace: "undefined" }],
     probe: { kind: "rule", file: "test/unit/replica/restore.test.ts", name: "still asks who calls" },
   },
   {
     id: "u-answers-anybody",
     what: "a repeated write is answered to a user that did not send it",
-    edits: [{ in: "Machine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
+    edits: [{ in: "StateMachine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
     probe: { kind: "rule", file: "test/unit/state-machine/users.test.ts", name: "and to nobody else" },
   },
   {
@@ -1009,13 +1015,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "x-refused-for-good",
     what: "a call ends as rejected because of its last attempt, and an earlier one is applied",
-    edits: [{ in: "endOf", find: "!wasUnknown", replace: "true" }],
+    edits: [{ in: "finalError", find: "!wasUnknown", replace: "true" }],
     probe: ONCE,
   },
   {
     id: "x-late-copy",
     what: "a copy of a write that arrives after its result was confirmed is applied again",
-    edits: [{ in: "ClientSessions.known", find: "sequence < lowest", replace: "false" }],
+    edits: [{ in: "ClientSessions.lookup", find: "sequence < lowest", replace: "false" }],
     probe: ONCE,
   },
   {
@@ -1063,7 +1069,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-renewed-too-late",
     what: "a keep-alive renews a lease whose end is already proposed",
-    edits: [{ in: "Expiry.renew", find: "return REVOKING;", replace: "this.lostRevoke(lease);" }],
+    edits: [{ in: "Expiry.renew", find: "return REVOKING;", replace: "this.revokeRejected(lease);" }],
     probe: LEASE,
   },
   {
@@ -1075,7 +1081,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-leads-too-soon",
     what: "a new leader counts before it knows the checkpoints of the old one",
-    edits: [{ in: "LeaseKeeper.led", find: "machine.applied.term !== term", replace: "false" }],
+    edits: [{ in: "LeaseExpirer.onRoleChange", find: "machine.applied.term !== term", replace: "false" }],
     probe: LEASE,
   },
   {
@@ -1087,7 +1093,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-answered-by-another",
     what: "a deposed leader acknowledges a renewal because the new leader has answered its read",
-    edits: [{ in: "LeaseKeeper.#keepAlive", find: "!this.#keeps(term)", replace: "false" }],
+    edits: [{ in: "LeaseExpirer.#keepAlive", find: "!this.#isPrimary(term)", replace: "false" }],
     probe: LEASE,
   },
   // Each of these still reads what it writes itself. Only the recorded bytes tell.
@@ -1161,7 +1167,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "sn-refers",
     what: "a block travels whole although its values are elsewhere",
-    edits: [{ in: "Unpacker.isWhole", find: "> REFERS", replace: "> 255" }],
+    edits: [{ in: "Unpacker.isWhole", find: "> HAS_POINTERS", replace: "> 255" }],
     probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a snapshot has them all" },
   },
   {
@@ -1184,8 +1190,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   property("stm", "app-stm-twice", "overlapping reads of one key in an stm are sent twice", {
     in: "Attempt.#read",
-    find: "this.#reading.get(name) ?? this.#begin([name])",
-    replace: "this.#reads.has(name) ? undefined : this.#begin([name])",
+    find: "this.#reading.get(name) ?? this.#startRead([name])",
+    replace: "this.#reads.has(name) ? undefined : this.#startRead([name])",
   }),
   property("stm", "app-stm-snapshot", "a read of an stm does not wait for the revision of the first read", {
     in: "Attempt.#load",
@@ -1200,7 +1206,7 @@ export const MUTANTS: readonly Mutant[] = [
   property("initializeOnce", "app-once-limit", "the caller's limit cancels the record of a finished job", {
     in: "initializeOnce",
     find: "await fn(lock);",
-    replace: "await fn(lock); bounds.throwIfEnded();",
+    replace: "await fn(lock); context.throwIfEnded();",
   }),
   property("locks", "app-holder-deleted", "a holder follows only its lease", {
     in: "follow",
@@ -1233,7 +1239,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   }),
   property("iterators", "app-yield-get", "a loop of serializable reads on an embedded member never yields", {
-    in: "InProcessChannel.answerNow",
+    in: "InProcessChannel.handleNow",
     find: "this.#slice.isOver()",
     replace: "false",
   }),

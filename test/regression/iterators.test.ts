@@ -115,7 +115,7 @@ describe("return() ends an iterator that waits", () => {
       const stage = await Stage.open(2);
       const { client } = await stage.client();
       const watchers = () =>
-        [...stage.cluster.servers.values()].reduce((sum, each) => sum + each.measured().watches.watchers, 0);
+        [...stage.cluster.servers.values()].reduce((sum, each) => sum + each.metricSources().watches.watchers, 0);
       const stream = Readable.from(observeElection(client, "e")).resume();
       stream.on("error", () => {});
       await stage.world.runFor(100);

@@ -5,7 +5,7 @@
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { findings } from "../../src/health/checks.ts";
+import { checkHealth } from "../../src/health/checks.ts";
 import { built } from "../support/build.ts";
 import { MAIN, quorate, start, temporaryDir } from "../support/cli.ts";
 import { openClient } from "../support/node.ts";
@@ -29,7 +29,7 @@ it("`quorate doctor` and the page name the file and the command with which the m
   );
   const client = await openClient({ endpoints });
   // The page does the same in the browser.
-  expect(findings((await client.stats()).members)).toMatchObject([{ id: "MemberDown", command }]);
+  expect(checkHealth((await client.stats()).members)).toMatchObject([{ id: "MemberDown", command }]);
 });
 
 it("a command is advised as people can type it", async () => {

@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
-import { shown } from "../../src/ui/text.ts";
+import { displayValue } from "../../src/ui/text.ts";
 import { BROWSER, requireBrowser, sharedBrowser, translate } from "../support/browser.ts";
 import { built } from "../support/build.ts";
 import { openNode } from "../support/node.ts";
@@ -12,7 +12,7 @@ requireBrowser();
 beforeAll(() => void built());
 
 describe("a JSON value", () => {
-  const lines = (json: string): string[] => shown(encodeUtf8("a"), encodeUtf8(json)).text.split("\n");
+  const lines = (json: string): string[] => displayValue(encodeUtf8("a"), encodeUtf8(json)).text.split("\n");
 
   test("keeps its digits and the order of its fields", () => {
     expect(lines('{"chat":-1001234567890123457,"version":1.10,"20":"b","3":[],"e":{}}')).toEqual([
@@ -36,16 +36,16 @@ describe("a JSON value", () => {
       '  "postgres://shop:••••••••@db/shop"',
       "]",
     ]);
-    const settings = shown(encodeUtf8("a"), encodeUtf8("url: postgres://shop:hunter2@db"));
-    expect(settings).toEqual({ text: "url: postgres://shop:••••••••@db", isHushed: true });
-    const among = shown(encodeUtf8("a"), encodeUtf8('["host=db password=hunter2 port=1"]'));
-    expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isHushed: true });
+    const settings = displayValue(encodeUtf8("a"), encodeUtf8("url: postgres://shop:hunter2@db"));
+    expect(settings).toEqual({ text: "url: postgres://shop:••••••••@db", isMasked: true });
+    const among = displayValue(encodeUtf8("a"), encodeUtf8('["host=db password=hunter2 port=1"]'));
+    expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isMasked: true });
   });
 
   test.each(["x", " ", "\n", "a=", "://a:", '"'])("a megabyte of %j takes no minute", (part) => {
     const value = encodeUtf8(part.repeat(1_000_000 / part.length));
     const before = process.cpuUsage();
-    shown(encodeUtf8("a"), value);
+    displayValue(encodeUtf8("a"), value);
     expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
   });
 });

@@ -5,7 +5,7 @@
 
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
-import { THE_MEMBER } from "../../src/protocol/identity.ts";
+import { SYSTEM_USER } from "../../src/protocol/identity.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import type { WatchCreate, WireWatchResponse } from "../../src/protocol/watch.ts";
 import { watchHandler } from "../../src/server/etcd/watch.ts";
@@ -42,7 +42,7 @@ class EtcdWatch {
       account: unlimitedAccount(),
       apiVersion: "3.7",
       userAgent: "grpc-go/1.79.0",
-      identity: THE_MEMBER,
+      identity: SYSTEM_USER,
       get writable() {
         return watch.isReading;
       },

@@ -2,8 +2,8 @@
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { METRICS_PAGE, metricsPage } from "../../scripts/generate-metrics.ts";
-import { FAILURES } from "../../src/base/errors.ts";
+import { METRICS_PAGE, metricsText } from "../../scripts/generate-metrics.ts";
+import { ERRORS } from "../../src/base/errors.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
 const PAGES = [
@@ -14,10 +14,10 @@ const PAGES = [
 ];
 
 describe("documents", () => {
-  test("docs/reference/errors.md has exactly the codes, statuses and messages of FAILURES, in their order", () => {
+  test("docs/reference/errors.md has exactly the codes, statuses and messages of ERRORS, in their order", () => {
     const rows = [...read("docs/reference/errors.md").matchAll(/^\| `([A-Z_]+)` \| ([A-Z_]+) \| (.+?) \| .+ \|$/gm)];
     const written = rows.map(([, code, status, message]) => ({ code, status, message }));
-    expect(written).toEqual(Object.entries(FAILURES).map(([code, failure]) => ({ code, ...failure })));
+    expect(written).toEqual(Object.entries(ERRORS).map(([code, failure]) => ({ code, ...failure })));
   });
 
   test("every npm script that a page names exists", () => {
@@ -87,7 +87,7 @@ describe("documents", () => {
   });
 
   test("the table of metrics is up to date: `npm run docs:metrics` updates it", () => {
-    expect(read(METRICS_PAGE)).toBe(metricsPage());
+    expect(read(METRICS_PAGE)).toBe(metricsText());
   });
 
   test("the README's example is examples/embedded.ts", () => {

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { FAILURES } from "../../src/base/errors.ts";
+import { ERRORS } from "../../src/base/errors.ts";
 import { quotaOf } from "../../src/server/background/quota.ts";
 import { DEFAULTS } from "../../src/server/options.ts";
 
@@ -44,7 +44,7 @@ test("the table has a row for each setting that is a limit", () => {
 test.each(rows)("%s: the default, the error and the test exist", (_, name, value, scope, error, tested) => {
   expect(written(value), name).toBe(inCode(name));
   expect(scope).not.toBe("");
-  for (const [, code] of error.matchAll(/`([A-Z_]+)`/g)) expect(Object.keys(FAILURES)).toContain(code);
+  for (const [, code] of error.matchAll(/`([A-Z_]+)`/g)) expect(Object.keys(ERRORS)).toContain(code);
   const [, title = "", path = ""] = /^\[(.+)\]\((\.\.\/\.\.\/test\/.+\.ts)\)$/.exec(tested) ?? [];
   expect(read(path).includes(title), `"${title}" in ${path}`).toBe(true);
 });

@@ -1,6 +1,6 @@
 /** Any request, response and error that can be asked, answered or raised. */
 import fc from "fast-check";
-import { type ErrorCode, type ErrorDetails, FAILURES, StoreError } from "../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, type ErrorDetails, StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids.ts";
 import { Header, type KeyValue, type Member, type ResponseHeader } from "../../src/protocol/key-value.ts";
 import type { Compare, Request, RequestOp, TxnRequest } from "../../src/protocol/requests.ts";
@@ -363,7 +363,7 @@ export const anyResponse: fc.Arbitrary<Response> = stamped(fc.record({ header, r
 
 export const anyError: fc.Arbitrary<StoreError> = fc
   .record({
-    code: fc.constantFrom(...(Object.keys(FAILURES) as ErrorCode[])),
+    code: fc.constantFrom(...(Object.keys(ERRORS) as ErrorCode[])),
     outcome: fc.constantFrom("rejected" as const, "unknown" as const, "applied" as const),
     message: fc.option(fc.string({ unit: "grapheme" }), { nil: undefined }),
     details: fc.dictionary(

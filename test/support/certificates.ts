@@ -64,7 +64,7 @@ export function secureNetwork(
   { handshakeMs, ...options }: WebSocketNetworkOptions & Pick<TlsOptions, "handshakeMs"> = {},
 ): WebSocketNetwork {
   const credentials = new CertificateFiles(files, log);
-  const rules = { credentials, asksCertificates: true };
+  const rules = { credentials, requiresClientCert: true };
   return new WebSocketNetwork({
     ...options,
     log,

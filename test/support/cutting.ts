@@ -8,9 +8,9 @@ export type CutMoment = "before sending" | "after sending" | "before receiving";
 
 /** Cuts the connection at the first moment for which `strikes` returns true. */
 export function cutting(connection: Connection, strikes: (moment: CutMoment) => boolean): Connection {
-  let isCut = false;
+  let isTruncated = false;
   const cut = (): void => {
-    isCut = true;
+    isTruncated = true;
     connection.close("cut by a fault");
   };
   const whole: Connection = {
@@ -21,7 +21,7 @@ export function cutting(connection: Connection, strikes: (moment: CutMoment) => 
       return connection.bufferedBytes;
     },
     send(frame) {
-      if (isCut) return;
+      if (isTruncated) return;
       if (strikes("before sending")) {
         cut();
         return;
@@ -35,7 +35,7 @@ export function cutting(connection: Connection, strikes: (moment: CutMoment) => 
     onClose() {},
   };
   connection.onFrame = (frame) => {
-    if (isCut) return;
+    if (isTruncated) return;
     if (strikes("before receiving")) cut();
     else whole.onFrame(frame);
   };

@@ -46,7 +46,7 @@ async function createDirs(dir: string, members: readonly StaticMember[]): Promis
     const lock = await world.disk.lock();
     await createDataDir(world.disk, {
       ...{ conf, base, identity: { memberId, clusterId, incarnation: 0 }, checksum: world.checksum },
-      noted: conf.voters.filter((id) => id !== memberId),
+      seenMembers: conf.voters.filter((id) => id !== memberId),
       ...(name === first ? { records: records() } : {}),
       seed: [...memberRecords(seeds), [Uint8Array.of(KEY_SPACE.conf), encodeConfState(conf)]],
     });

@@ -5,7 +5,7 @@
 
 import type { HostClock } from "../../src/testing/virtual-clock.ts";
 import type { SimulatedWorld } from "../../src/testing/world.ts";
-import type { HttpCall, HttpCaller } from "../../src/transport/http-client.ts";
+import type { HttpCall, HttpClient } from "../../src/transport/http-client.ts";
 import type { Headers } from "../../src/transport/http-exchange.ts";
 import { type MemoryCall, requestIn } from "./memory-exchange.ts";
 
@@ -24,7 +24,7 @@ export async function simulatedCaller(
   host: string,
   clock: HostClock,
   url: string,
-): Promise<HttpCaller> {
+): Promise<HttpClient> {
   const way: Way = {
     clock,
     open: (method, path, headers) => requestIn(world, host, url, { method, path, headers }),
@@ -32,7 +32,7 @@ export async function simulatedCaller(
   return new SimulatedCaller(url, way, await way.open("POST", WATCH, HEADERS));
 }
 
-class SimulatedCaller implements HttpCaller {
+class SimulatedCaller implements HttpClient {
   readonly remote: string;
   onClose: (reason: string) => void = () => {};
   readonly #way: Way;

@@ -22,7 +22,7 @@ export interface Member {
 export async function member(): Promise<Member> {
   const node = await openNode();
   // What arrives at the member, but for what a client says of itself.
-  const spy = vi.spyOn(Server.prototype, "answer");
+  const spy = vi.spyOn(Server.prototype, "dispatch");
   onTestFinished(() => spy.mockRestore());
   const asked = () => spy.mock.calls.map(([request]) => request).filter(({ kind }) => kind !== "register");
   return { node, client: node.client(), asked };

@@ -79,7 +79,7 @@ export class MemoryExchange implements HttpExchange {
     return this.#connection.bufferedBytes;
   }
 
-  get roomBytes(): number {
+  get capacityBytes(): number {
     return BACKLOG_BYTES_MAX - this.bufferedBytes;
   }
 

@@ -9,14 +9,14 @@ import { join, resolve } from "node:path";
 import { expect } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
-import { type Finding, findings } from "../../src/health/checks.ts";
-import { named } from "../../src/health/stats.ts";
+import { checkHealth, type HealthIssue } from "../../src/health/checks.ts";
+import { decodeMemberStats } from "../../src/health/stats.ts";
 import { NodeMetrics } from "../../src/node/metrics.ts";
 import type { Logger } from "../../src/platform/log.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import type { StatsResult } from "../../src/protocol/responses.ts";
-import type { ApplierTurns } from "../../src/replica/applier.ts";
-import type { ProcessFigures } from "../../src/server/metrics/histograms.ts";
+import type { ApplierPacing } from "../../src/replica/applier.ts";
+import type { ProcessStats } from "../../src/server/metrics/histograms.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
 import { Server } from "../../src/server/server.ts";
 import { SimulatedWorld, type WorldOptions } from "../../src/testing/world.ts";
@@ -130,10 +130,10 @@ export interface Scenario {
   /** Days until the certificates end. */
   readonly certificateDays?: number;
   /** What the system says of each process. */
-  readonly process?: Partial<ProcessFigures>;
+  readonly process?: Partial<ProcessStats>;
   readonly log?: Logger;
   /** How fast members apply entries. Default: applying takes no virtual time. */
-  readonly turns?: ApplierTurns;
+  readonly turns?: ApplierPacing;
   /** Called once, after two minutes of normal load. */
   readonly cause?: (cluster: Cluster) => void;
   /** Called each five seconds from then on. */
@@ -142,14 +142,14 @@ export interface Scenario {
 
 /** The event loop and the disk are those of the test, so each scenario says what they are. */
 class PlantedMetrics extends NodeMetrics {
-  readonly #planted: Partial<ProcessFigures>;
+  readonly #planted: Partial<ProcessStats>;
 
-  constructor(planted: Partial<ProcessFigures>) {
+  constructor(planted: Partial<ProcessStats>) {
     super();
     this.#planted = { eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, ...planted };
   }
 
-  override process(): ProcessFigures {
+  override process(): ProcessStats {
     return { ...super.process(), ...this.#planted };
   }
 }
@@ -176,7 +176,10 @@ export class Cluster {
         ...server,
       };
       const metrics = new PlantedMetrics({ clientCertificateExpiresAt, ...process });
-      this.servers.set(name, await Server.open({ ...this.world.host(name).boot(log), turns }, options, metrics));
+      this.servers.set(
+        name,
+        await Server.open({ ...this.world.host(name).boot(log), applierPacing: turns }, options, metrics),
+      );
     });
     await this.world.settle(Promise.all(opening));
     await this.world.runFor(10_000);
@@ -223,9 +226,9 @@ export class Cluster {
   }
 
   /** As a member sees it. No scenario kills n1. */
-  async findings(name: string = "n1"): Promise<readonly Finding[]> {
+  async findings(name: string = "n1"): Promise<readonly HealthIssue[]> {
     const asked = this.servers.get(name)!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
-    return asked.then(({ result }) => findings(named(result as StatsResult)));
+    return asked.then(({ result }) => checkHealth(decodeMemberStats(result as StatsResult)));
   }
 
   async pages(): Promise<ReadonlyMap<string, string | undefined>> {
@@ -234,7 +237,7 @@ export class Cluster {
     const moved = (_: string, series: string, time: string): string =>
       `${series} ${Number(time) - this.#begunAt / 1_000}`;
     for (const name of NAMES) {
-      const page = await this.servers.get(name)?.metricsPage();
+      const page = await this.servers.get(name)?.metricsText();
       pages.set(name, page?.replace(/^(quorate_(?:clock|certificate_expiry_timestamp)_seconds\S*) (\S+)$/gm, moved));
     }
     return pages;

@@ -26,12 +26,12 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
     stopped: never,
     requestTimeoutMs: 7_000,
     handle,
-    answer: (request, call, identity, caller) =>
+    dispatch: (request, call, identity, caller) =>
       void handle(request, call, identity).then(
         (response) => caller.resolve(response),
         (error) => caller.reject(error),
       ),
-    answerNow: () => undefined,
+    handleNow: () => undefined,
     watch: () => ({ request() {}, resume() {}, close() {} }),
     leader: () => ({ term: 0, member: undefined }),
     isWithoutLeader: false,
@@ -42,7 +42,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
     isAuthenticated: () => true,
     userName: () => undefined,
     reclaim: async () => {},
-    metricsPage: async () => "",
+    metricsText: async () => "",
     ...given,
   };
 }

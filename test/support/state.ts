@@ -20,10 +20,15 @@ import type { Result } from "../../src/protocol/responses.ts";
 import { DEFAULTS } from "../../src/server/options.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { encodeEnvelope } from "../../src/state-machine/entry-codec.ts";
-import { type Applied, type Machine, MachineLoader, type SlicedRead } from "../../src/state-machine/state-machine.ts";
+import {
+  type Applied,
+  type SlicedRead,
+  type StateMachine,
+  StateMachineLoader,
+} from "../../src/state-machine/state-machine.ts";
 import { HEADROOM, type StateStore } from "../../src/state-machine/state-store.ts";
 import { revisionKey } from "../../src/storage/revision-list.ts";
-import { roomyRecord } from "../../src/storage/state-record.ts";
+import { withHeadroom } from "../../src/storage/state-record.ts";
 
 /** Keeps what it is given, as its contract says; hands out copies. */
 export class MemoryState implements StateStore {
@@ -47,7 +52,7 @@ export class MemoryState implements StateStore {
 
   readRevisionHead(main: number, sub: number): Uint8Array | undefined {
     const payload = this.records.get(nameOf(revisionKey(main, sub)));
-    return payload === undefined ? undefined : roomyRecord(payload);
+    return payload === undefined ? undefined : withHeadroom(payload);
   }
 
   checksum(bytes: Uint8Array): number {
@@ -79,10 +84,10 @@ const nameOf = (key: Uint8Array): string => Buffer.from(key).toString("latin1");
 let opened = 0;
 
 /** Opens the machine that the records describe, as after a restart. */
-export function openMachine(state: MemoryState, applied = 0, historyBytes?: number): Machine {
+export function openMachine(state: MemoryState, applied = 0, historyBytes?: number): StateMachine {
   const at = { index: logIndex(applied), term: term(applied === 0 ? 0 : 1) };
   // Another seed for each: where keys lie must not show anywhere.
-  const loader = new MachineLoader(new Uint8Array(8).fill(++opened));
+  const loader = new StateMachineLoader(new Uint8Array(8).fill(++opened));
   const names = [...state.records.keys()].sort((a, b) =>
     Buffer.compare(Buffer.from(a, "latin1"), Buffer.from(b, "latin1")),
   );
@@ -121,14 +126,14 @@ export const PLAIN: OperationId = { clientId: 0, sequence: 0, lowestUnacknowledg
 /** One member's machine. */
 export class Member {
   state: MemoryState;
-  machine: Machine;
+  machine: StateMachine;
 
   constructor(state: MemoryState = new MemoryState(), applied = 0) {
     this.state = state;
     this.machine = openMachine(state, applied);
   }
 
-  /** Applies the next entry from its bytes. `between` runs after each unfinished slice; `wanted` = somebody waits. */
+  /** Applies the next entry from its bytes. `between` runs after each unfinished slice; `isAwaited` = somebody waits. */
   apply(
     command: Command,
     slice: Slice = 1_000,
@@ -138,7 +143,7 @@ export class Member {
   ): Applied {
     const index = logIndex(this.machine.applied.index + 1);
     const data = encodeEnvelope({ ...envelopeOf(command, index), ...operation });
-    this.machine.begin({ index, term: term(1), data, wanted: () => wanted });
+    this.machine.begin({ index, term: term(1), data, isAwaited: () => wanted });
     for (;;) {
       const applied = this.machine.step(stepsOf(slice));
       if (applied !== undefined) return applied;

@@ -8,7 +8,7 @@ import type { Entry } from "../../src/raft/entry.ts";
 import type { ConfState } from "../../src/raft/membership-types.ts";
 import type { HardState } from "../../src/raft/ready.ts";
 import type { StateBackend } from "../../src/storage/state-backend.ts";
-import { RECORD_CRC_BYTES, roomyRecord } from "../../src/storage/state-record.ts";
+import { RECORD_CRC_BYTES, withHeadroom } from "../../src/storage/state-record.ts";
 import type { WalBatch } from "../../src/storage/wal.ts";
 import type { MemberIdentity } from "../../src/storage/wal-record.ts";
 
@@ -35,7 +35,7 @@ export function hard(at: number, commit: number, vote?: bigint): HardState {
 }
 
 export function batch(hardState: HardState, more: Partial<WalBatch> = {}): WalBatch {
-  return { hardState, cutFrom: undefined, entries: [], install: undefined, ...more };
+  return { hardState, truncateFrom: undefined, entries: [], install: undefined, ...more };
 }
 
 /** A key of the space of revisions. */
@@ -56,7 +56,7 @@ export function payloadIn(record: RevisionRecord | undefined): Uint8Array | unde
 
 /** Adds the room that the backend wants in front. */
 export function writeRevision(state: Pick<StateBackend, "writeRevision">, main: number, payload: Uint8Array): void {
-  state.writeRevision(main, 0, roomyRecord(payload));
+  state.writeRevision(main, 0, withHeadroom(payload));
 }
 
 export const at = (index: number, atTerm: number) => ({ index: logIndex(index), term: term(atTerm) });

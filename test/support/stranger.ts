@@ -8,14 +8,14 @@ import { concatBytes, encodeUtf8, viewOf } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import type { Random } from "../../src/platform/random.ts";
 import { encodeClientHello, encodeRequest, encodeWatchRequest } from "../../src/protocol/codec.ts";
-import { frontOf } from "../../src/protocol/etcd/framing.ts";
+import { framePrefix } from "../../src/protocol/etcd/framing.ts";
 import { CALLS, type Method, RANGE_STREAM, WATCH } from "../../src/protocol/etcd/messages.ts";
 import { type FieldRows, type FieldType, fieldIn } from "../../src/protocol/fields.ts";
 import { REQUESTS as TABLE } from "../../src/protocol/request-table.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import { httpUrl } from "../../src/protocol/urls.ts";
 import { streamHandlers } from "../../src/server/etcd/streams.ts";
-import { callHandlers } from "../../src/server/etcd/unary.ts";
+import { unaryHandlers } from "../../src/server/etcd/unary.ts";
 import { watchHandler } from "../../src/server/etcd/watch.ts";
 import type { Service } from "../../src/server/service.ts";
 import { FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
@@ -73,7 +73,7 @@ export const REQUESTS: readonly Request[] = Object.entries(TABLE.table).map(
 
 /** The handlers are not called here. They know the messages of their calls. */
 const nobody = undefined as unknown as Service;
-const METHODS = [...callHandlers(nobody), ...streamHandlers(nobody), watchHandler(nobody)].map(
+const METHODS = [...unaryHandlers(nobody), ...streamHandlers(nobody), watchHandler(nobody)].map(
   ({ method }) => method as Method<unknown, unknown>,
 );
 const KINDS = new Map(Object.entries(CALLS).map(([kind, method]) => [method as unknown, kind]));
@@ -136,7 +136,7 @@ export class Stranger implements Disposable {
       if (!chosen(KINDS.get(method))) continue;
       const { path, gateway, request } = method;
       const message = request.encode(sampleFor(method));
-      await attempt(concatBytes([frontOf(message.length), message]), (body) => this.#overGrpc(path, body));
+      await attempt(concatBytes([framePrefix(message.length), message]), (body) => this.#overGrpc(path, body));
       const json = encodeUtf8(JSON.stringify(request.toJson(sampleFor(method))));
       for (const each of gateway) await attempt(json, (body) => this.#overHttp("POST", `/v3${each}`, body));
     }
@@ -228,7 +228,7 @@ class Socket {
     const frame = new FrameWriter(256);
     if (what === "watch") {
       frame.watch(this.#call, false, 1 << 16);
-      frame.answer(FROM_CLIENT.ask, this.#call, body);
+      frame.response(FROM_CLIENT.watchRequest, this.#call, body);
       // A malformed one may get no answer.
       frame.plain(FROM_CLIENT.ping);
     } else frame.call(this.#call, 2_000, false, undefined, body);

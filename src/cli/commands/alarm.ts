@@ -1,5 +1,5 @@
 /** `quorate alarm`: lists and disarms alarms. The output matches etcdctl's. */
-import { ask, print, type QuorateCommand, withClient } from "../globals.ts";
+import { print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
 
 export function registerAlarm(program: QuorateCommand): void {
   const alarm = program
@@ -9,7 +9,7 @@ export function registerAlarm(program: QuorateCommand): void {
   alarm
     .subcommand("list", "the active alarms")
     .examples("$ quorate alarm list")
-    .run((globals) => ask(globals, { kind: "alarm", action: "get" }));
+    .run((globals) => requestAndPrint(globals, { kind: "alarm", action: "get" }));
 
   alarm
     .subcommand("disarm", "release all alarms; a member that is still out of space raises its own again")

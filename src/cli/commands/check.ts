@@ -1,7 +1,7 @@
 /** `quorate check`: a performance test of a running cluster. */
 import { Option } from "commander";
 import { LOADS, type Load } from "../check-perf.ts";
-import { Ended, fail } from "../exit.ts";
+import { fail, SilentExit } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
 
 interface PerfOptions {
@@ -40,6 +40,6 @@ export function registerCheck(program: QuorateCommand): void {
       const passed = await checkPerf(globals, {
         ...{ load, prefix: options.prefix, durationMs: options.duration, compact: options.autoCompact === true },
       });
-      if (!passed) throw new Ended(1);
+      if (!passed) throw new SilentExit(1);
     });
 }

@@ -1,5 +1,5 @@
 /** `quorate compaction`: compacts the key history below a revision. */
-import { ask, type QuorateCommand, wholeNumber } from "../globals.ts";
+import { type QuorateCommand, requestAndPrint, wholeNumber } from "../globals.ts";
 
 export function registerCompaction(program: QuorateCommand): void {
   program
@@ -10,6 +10,6 @@ export function registerCompaction(program: QuorateCommand): void {
     .option("--physical", "wait until the space has been given back")
     .examples("$ quorate compaction 1234", "$ quorate compaction 1234 --physical")
     .run((globals, revision: number, { physical }: { readonly physical?: boolean }) =>
-      ask(globals, { kind: "compact", revision, physical }, { revision }),
+      requestAndPrint(globals, { kind: "compact", revision, physical }, { revision }),
     );
 }

@@ -1,7 +1,7 @@
 /** `quorate del`: deletes a key or a range. */
 import { fail } from "../exit.ts";
 import { addDelFlags, type DelFlags } from "../flags.ts";
-import { ask, type QuorateCommand } from "../globals.ts";
+import { type QuorateCommand, requestAndPrint } from "../globals.ts";
 import { delRequest } from "../operations.ts";
 
 export function registerDel(program: QuorateCommand): void {
@@ -25,6 +25,6 @@ export function registerDel(program: QuorateCommand): void {
         const { setTimeout: delay } = await import("node:timers/promises");
         await delay(2_000);
       }
-      await ask(globals, request);
+      await requestAndPrint(globals, request);
     });
 }

@@ -1,5 +1,5 @@
 /** `quorate diff`: compares the keys of two clusters. */
-import { Ended, EXIT } from "../exit.ts";
+import { EXIT, SilentExit } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../two-clusters.ts";
 
@@ -32,7 +32,7 @@ Prints each key that differs, and ends with code 1 if there is one:
     )
     .examples("$ quorate diff --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, options: DiffOptions) => {
-      const { compareClusters, LISTED_MAX } = await import("../diff.ts");
+      const { compareClusters, MAX_LISTED: LISTED_MAX } = await import("../diff.ts");
       const compared = await withClusters(globals, options, (from, to, pairs) =>
         compareClusters(from, to, { ...pairs, settleMs: options.settle ?? SETTLE_MS }),
       );
@@ -52,6 +52,6 @@ Prints each key that differs, and ends with code 1 if there is one:
             `${different === 0 ? "no difference" : `${different} different: ${missing} missing, ${extra} extra, ${value} with another value, ${lease} with a lease in one of them only`}\n`,
         );
       }
-      if (different > 0) throw new Ended(EXIT.error);
+      if (different > 0) throw new SilentExit(EXIT.error);
     });
 }

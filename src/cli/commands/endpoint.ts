@@ -1,19 +1,19 @@
 /** `quorate endpoint`: queries each member separately, so a member that is down only adds one error line. */
-import { FAILURES, StoreError } from "../../base/errors.ts";
+import { ERRORS, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
-import { NO_LOGIN } from "../../protocol/identity.ts";
+import { USER_EMPTY } from "../../protocol/identity.ts";
 import type { Alarm } from "../../protocol/responses.ts";
-import { Ended, EXIT, fail, reasonOf, textOf } from "../exit.ts";
+import { EXIT, fail, reasonOf, SilentExit, textOf } from "../exit.ts";
 import {
   type CallLimits,
   type Globals,
   type QuorateCommand,
   requireRunning,
-  warnOfMissing,
+  warnIfNoQuorum,
   wholeNumber,
   withClient,
 } from "../globals.ts";
-import type { EndpointAnswer, EndpointHealth } from "../output.ts";
+import type { EndpointHealth, EndpointResponse } from "../output.ts";
 
 interface EndpointOptions {
   readonly cluster?: boolean;
@@ -31,19 +31,19 @@ export function registerEndpoint(program: QuorateCommand): void {
     .option("--cluster", "ask every member of the cluster, not only --endpoints")
     .examples("$ quorate endpoint status --cluster -w table")
     .run(async (globals, options: EndpointOptions) => {
-      const { answers, failed } = await askEach(globals, options, "status", (client, at, call) =>
+      const { responses, failed } = await queryEndpoints(globals, options, "status", (client, at, call) =>
         client.status(at, call),
       );
       const { formatStatuses } = await import("../output.ts");
-      process.stdout.write(formatStatuses(answers, globals));
-      if (globals.format !== "json" && answers.some(({ answer }) => answer.leader === undefined)) {
+      process.stdout.write(formatStatuses(responses, globals));
+      if (globals.format !== "json" && responses.some(({ response: answer }) => answer.leader === undefined)) {
         await withClient(
           globals,
-          warnOfMissing,
-          answers.map(({ endpoint }) => endpoint),
+          warnIfNoQuorum,
+          responses.map(({ endpoint }) => endpoint),
         );
       }
-      if (failed > 0) throw new Ended(EXIT.error);
+      if (failed > 0) throw new SilentExit(EXIT.error);
     });
 
   endpoint
@@ -52,12 +52,12 @@ export function registerEndpoint(program: QuorateCommand): void {
     .option("--rev <n>", "up to this revision (the current one)", wholeNumber(0))
     .examples("$ quorate endpoint hashkv --cluster")
     .run(async (globals, options: EndpointOptions) => {
-      const { answers, failed } = await askEach(globals, options, "hash", (client, at, call) =>
+      const { responses, failed } = await queryEndpoints(globals, options, "hash", (client, at, call) =>
         client.hashKv(at, { ...call, ...(options.rev === undefined ? {} : { revision: options.rev }) }),
       );
       const { formatHashes } = await import("../output.ts");
-      process.stdout.write(formatHashes(answers, globals));
-      if (failed > 0) throw new Ended(EXIT.error);
+      process.stdout.write(formatHashes(responses, globals));
+      if (failed > 0) throw new SilentExit(EXIT.error);
     });
 
   endpoint
@@ -67,10 +67,10 @@ export function registerEndpoint(program: QuorateCommand): void {
     .examples("$ quorate endpoint health --cluster")
     .run(async (globals, options: EndpointOptions) => {
       const endpoints = await endpointsOf(globals, options);
-      const look = options.live === true ? life : health;
-      const rows = await Promise.all(endpoints.map((at) => look(globals, at)));
+      const check = options.live === true ? checkLiveness : health;
+      const rows = await Promise.all(endpoints.map((at) => check(globals, at)));
       const { formatHealth } = await import("../output.ts");
-      if (globals.format === "simple") for (const row of rows) sayHealth(row, options.live === true);
+      if (globals.format === "simple") for (const row of rows) printHealth(row, options.live === true);
       else process.stdout.write(formatHealth(rows, globals));
       if (rows.every((row) => row.health)) return;
       const why = rows.find((row) => row.cause !== undefined)?.cause;
@@ -87,20 +87,20 @@ async function endpointsOf(globals: Globals, options: EndpointOptions): Promise<
   });
 }
 
-async function askEach<T>(
+async function queryEndpoints<T>(
   globals: Globals,
   options: EndpointOptions,
   what: string,
-  ask: (client: Client, endpoint: string, call: CallLimits) => Promise<T>,
-): Promise<{ readonly answers: readonly EndpointAnswer<T>[]; readonly failed: number }> {
+  query: (client: Client, endpoint: string, call: CallLimits) => Promise<T>,
+): Promise<{ readonly responses: readonly EndpointResponse<T>[]; readonly failed: number }> {
   const endpoints = await endpointsOf(globals, options);
   const requested = await withClient(
     globals,
     (client, call) =>
       Promise.all(
-        endpoints.map(async (endpoint): Promise<EndpointAnswer<T> | undefined> => {
+        endpoints.map(async (endpoint): Promise<EndpointResponse<T> | undefined> => {
           try {
-            return { endpoint, answer: await ask(client, endpoint, call) };
+            return { endpoint, response: await query(client, endpoint, call) };
           } catch (error) {
             process.stderr.write(`Failed to get the ${what} of endpoint ${endpoint} (${textOf(error)})\n`);
             return undefined;
@@ -109,30 +109,30 @@ async function askEach<T>(
       ),
     endpoints,
   );
-  const answers = requested.filter((answer) => answer !== undefined);
-  return { answers, failed: endpoints.length - answers.length };
+  const responses = requested.filter((answer) => answer !== undefined);
+  return { responses, failed: endpoints.length - responses.length };
 }
 
 /** As in etcdctl, healthy members go to stdout and the others to stderr. */
-function sayHealth({ endpoint, health, tookMs, error }: EndpointHealth, live: boolean): void {
-  const [well, ill] = live
+function printHealth({ endpoint, health, tookMs, error }: EndpointHealth, live: boolean): void {
+  const [healthyText, unhealthyText] = live
     ? ["answers", "does not answer"]
     : ["is healthy: successfully committed proposal", "is unhealthy: failed to commit proposal"];
-  if (health) process.stdout.write(`${endpoint} ${well}: took = ${tookMs.toFixed(6)}ms\n`);
-  else process.stderr.write(`${endpoint} ${ill}: ${error}\n`);
+  if (health) process.stdout.write(`${endpoint} ${healthyText}: took = ${tookMs.toFixed(6)}ms\n`);
+  else process.stderr.write(`${endpoint} ${unhealthyText}: ${error}\n`);
 }
 
 /** Liveness check. A member that rejects an unauthenticated request is alive too. */
-async function life(globals: Globals, endpoint: string): Promise<EndpointHealth> {
-  const began = performance.now();
-  const nobody = { ...globals, user: undefined, token: undefined };
-  const error = await withClient(nobody, (client, call) => client.status(endpoint, call), [endpoint]).then(
+async function checkLiveness(globals: Globals, endpoint: string): Promise<EndpointHealth> {
+  const startedAt = performance.now();
+  const anonymous = { ...globals, user: undefined, token: undefined };
+  const error = await withClient(anonymous, (client, call) => client.status(endpoint, call), [endpoint]).then(
     () => undefined,
     (reason: unknown) => reason,
   );
-  const tookMs = performance.now() - began;
-  const answers = error === undefined || StoreError.is(error, "UNAUTHENTICATED");
-  return answers ? { endpoint, health: true, tookMs } : { endpoint, health: false, tookMs, error: textOf(error) };
+  const tookMs = performance.now() - startedAt;
+  const responses = error === undefined || StoreError.is(error, "UNAUTHENTICATED");
+  return responses ? { endpoint, health: true, tookMs } : { endpoint, health: false, tookMs, error: textOf(error) };
 }
 
 /**
@@ -143,7 +143,7 @@ async function alarmsOf(client: Client, call: CallLimits): Promise<readonly Alar
   try {
     await client.get("health", call);
   } catch (error) {
-    if (StoreError.is(error, "UNAUTHENTICATED") && error.message === NO_LOGIN) {
+    if (StoreError.is(error, "UNAUTHENTICATED") && error.message === USER_EMPTY) {
       // This request needs no authentication, but the member needs a quorum to respond.
       await client.request({ kind: "authStatus" }, call);
       return [];
@@ -156,7 +156,7 @@ async function alarmsOf(client: Client, call: CallLimits): Promise<readonly Alar
 
 /** etcdctl's health check: the member serves a linearizable read, and no alarm is active. */
 async function health(globals: Globals, endpoint: string): Promise<EndpointHealth> {
-  const began = performance.now();
+  const startedAt = performance.now();
   try {
     const alarms = await withClient(
       globals,
@@ -168,14 +168,14 @@ async function health(globals: Globals, endpoint: string): Promise<EndpointHealt
     );
     if (alarms.length > 0) {
       const error = `Active Alarm(s): ${alarms.map(({ alarm }) => `${alarm.toUpperCase()} `).join("")}`;
-      return { endpoint, health: false, tookMs: performance.now() - began, error };
+      return { endpoint, health: false, tookMs: performance.now() - startedAt, error };
     }
-    return { endpoint, health: true, tookMs: performance.now() - began };
+    return { endpoint, health: true, tookMs: performance.now() - startedAt };
   } catch (error) {
-    const tookMs = performance.now() - began;
+    const tookMs = performance.now() - startedAt;
     if (!StoreError.is(error) || !("missingMembers" in error.details))
       return { endpoint, health: false, tookMs, error: textOf(error) };
     // Scripts parse this text, so it matches etcd's. The command's final error message adds the cause.
-    return { endpoint, health: false, tookMs, error: FAILURES[error.code].message, cause: error };
+    return { endpoint, health: false, tookMs, error: ERRORS[error.code].message, cause: error };
   }
 }

@@ -2,7 +2,7 @@
 import { fail } from "../exit.ts";
 import { addGetFlags, type GetFlags } from "../flags.ts";
 import { print, type QuorateCommand, withClient } from "../globals.ts";
-import { getRequest, read } from "../operations.ts";
+import { getRequest, readRange } from "../operations.ts";
 
 export function registerGet(program: QuorateCommand): void {
   const command = program
@@ -23,15 +23,15 @@ export function registerGet(program: QuorateCommand): void {
         fail("badArguments", "print-value-only is only for `--write-out=simple`");
       }
       // JSON output needs all keys at once, and a count has no keys to paginate.
-      const inPages = globals.format === "simple" && !countOnly;
+      const paginate = globals.format === "simple" && !countOnly;
       await withClient(globals, async (client, call) => {
         let count = 0;
-        for await (const answer of read(request, inPages, (page) => client.request(page, call))) {
-          count += answer.result.kvs.length;
-          await print(globals, answer, { valueOnly, countOnly });
+        for await (const response of readRange(request, paginate, (page) => client.request(page, call))) {
+          count += response.result.kvs.length;
+          await print(globals, response, { valueOnly, countOnly });
         }
         // Scripts expect no output, as from etcdctl. A user at a terminal may have mistyped the key.
-        if (count === 0 && inPages && process.stderr.isTTY) process.stderr.write("no such key\n");
+        if (count === 0 && paginate && process.stderr.isTTY) process.stderr.write("no such key\n");
       });
     });
 }

@@ -5,7 +5,7 @@ export function registerDoctor(program: QuorateCommand): void {
   program
     .subcommand("doctor", "what is wrong, and what to do (exit code 1)")
     .examples("$ quorate doctor", "$ quorate doctor -w json")
-    .run(async (globals) => (await import("../health.ts")).examine(globals));
+    .run(async (globals) => (await import("../health.ts")).runDoctor(globals));
 }
 
 export function registerTop(program: QuorateCommand): void {
@@ -14,7 +14,7 @@ export function registerTop(program: QuorateCommand): void {
     .option("-n, --count <times>", "print the table this many times, then end", wholeNumber(1))
     .examples("$ quorate top", "$ quorate top -n 1")
     .run(async (globals, { count }: { readonly count?: number }) => {
-      const { follow } = await import("../health.ts");
+      const { runTop: follow } = await import("../health.ts");
       await follow(globals, count ?? Infinity);
     });
 }

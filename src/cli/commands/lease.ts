@@ -1,7 +1,7 @@
 /** `quorate lease`: grants, renews, inspects and revokes leases. */
 import { formatId, type LeaseId } from "../../base/ids.ts";
-import { Ended, EXIT, fail } from "../exit.ts";
-import { ask, type Globals, print, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
+import { EXIT, fail, SilentExit } from "../exit.ts";
+import { type Globals, print, type QuorateCommand, requestAndPrint, wholeNumber, withClient } from "../globals.ts";
 import { parseLease } from "../operations.ts";
 
 const ID = "hexadecimal, as `lease grant` prints it";
@@ -15,14 +15,16 @@ export function registerLease(program: QuorateCommand): void {
     .subcommand("grant", "make a lease")
     .argument("<ttl>", "seconds that it lasts unless it is kept alive", wholeNumber(-Number.MAX_SAFE_INTEGER))
     .examples("$ quorate lease grant 60")
-    .run((globals, ttl: number) => wrapped("failed to grant lease", ask(globals, { kind: "leaseGrant", ttl })));
+    .run((globals, ttl: number) =>
+      withErrorPrefix("failed to grant lease", requestAndPrint(globals, { kind: "leaseGrant", ttl })),
+    );
 
   lease
     .subcommand("revoke", "end a lease and delete its keys")
     .argument("<lease-id>", ID, parseLease)
     .examples("$ quorate lease revoke 694d5765fc71500b")
     .run((globals, id: LeaseId) =>
-      wrapped("failed to revoke lease", ask(globals, { kind: "leaseRevoke", id }, { lease: id })),
+      withErrorPrefix("failed to revoke lease", requestAndPrint(globals, { kind: "leaseRevoke", id }, { lease: id })),
     );
 
   lease
@@ -31,13 +33,13 @@ export function registerLease(program: QuorateCommand): void {
     .option("--keys", "name the keys attached to it")
     .examples("$ quorate lease timetolive 694d5765fc71500b --keys")
     .run((globals, id: LeaseId, { keys = false }: { readonly keys?: boolean }) =>
-      ask(globals, { kind: "leaseTimeToLive", id, keys }, { keys }),
+      requestAndPrint(globals, { kind: "leaseTimeToLive", id, keys }, { keys }),
     );
 
   lease
     .subcommand("list", "list the leases")
     .examples("$ quorate lease list")
-    .run((globals) => ask(globals, { kind: "leaseList", onlyReadable: true }));
+    .run((globals) => requestAndPrint(globals, { kind: "leaseList", onlyReadable: true }));
 
   lease
     .subcommand("keep-alive", "keep a lease alive until it ends or Ctrl-C")
@@ -63,7 +65,7 @@ async function keepAlive(globals: Globals, id: LeaseId, once: boolean): Promise<
       }
     } catch (error) {
       // Ctrl-C is the normal way to stop.
-      if (signal.aborted) throw new Ended(EXIT.interrupted);
+      if (signal.aborted) throw new SilentExit(EXIT.interrupted);
       if (!StoreError.is(error, "LEASE_NOT_FOUND") && !StoreError.is(error, "TIMEOUT")) throw error;
       if (globals.format === "simple") {
         process.stdout.write(`lease ${formatId(id).padStart(16, "0")} expired or revoked.\n`);
@@ -73,7 +75,7 @@ async function keepAlive(globals: Globals, id: LeaseId, once: boolean): Promise<
 }
 
 /** Prefixes the error message with the failed action, as etcdctl does. */
-async function wrapped<T>(what: string, promise: Promise<T>): Promise<T> {
+async function withErrorPrefix<T>(what: string, promise: Promise<T>): Promise<T> {
   const { StoreError } = await import("../../base/errors.ts");
   try {
     return await promise;

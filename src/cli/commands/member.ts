@@ -2,8 +2,8 @@
 import { type MemberId, memberId, parseId } from "../../base/ids.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
-import { fail, typed } from "../exit.ts";
-import { ask, commaList, type Globals, print, type QuorateCommand, withClient } from "../globals.ts";
+import { fail, withRunnableCommands } from "../exit.ts";
+import { commaList, type Globals, print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
 
 export function parseMemberId(text: string): MemberId {
   const id = parseId(text);
@@ -35,7 +35,11 @@ export function registerMember(program: QuorateCommand): void {
       if (options.consistency !== "l" && options.consistency !== "s") {
         fail("badFeature", `unknown consistency flag "${options.consistency}"`);
       }
-      await ask(globals, { kind: "memberList", linearizable: options.consistency === "l" }, { verb: "list" });
+      await requestAndPrint(
+        globals,
+        { kind: "memberList", linearizable: options.consistency === "l" },
+        { verb: "list" },
+      );
     });
 
   member
@@ -49,10 +53,12 @@ export function registerMember(program: QuorateCommand): void {
       const urls = options.peerUrls;
       await withClient(globals, async (client, call) => {
         const request = { kind: "memberAdd", peerUrls: urls, isLearner: options.learner } as const;
-        const answer = await client.request(request, call);
-        await print(globals, answer, { verb: "add", name });
-        process.stderr.write(`start it with: ${typed(startCommand(name, urls[0]!, answer.result.members))}\n`);
-        if (answer.result.members.length === 2 && options.learner !== true)
+        const response = await client.request(request, call);
+        await print(globals, response, { verb: "add", name });
+        process.stderr.write(
+          `start it with: ${withRunnableCommands(startCommand(name, urls[0]!, response.result.members))}\n`,
+        );
+        if (response.result.members.length === 2 && options.learner !== true)
           process.stderr.write("until it runs, nobody can write\n");
       });
     });
@@ -67,13 +73,13 @@ export function registerMember(program: QuorateCommand): void {
     .subcommand("remove", "remove a member")
     .argument("<member-id>", ID, parseMemberId)
     .examples("$ quorate member remove c89feb932daef420")
-    .run((globals, id: MemberId) => ask(globals, { kind: "memberRemove", id }, { verb: "remove", id }));
+    .run((globals, id: MemberId) => requestAndPrint(globals, { kind: "memberRemove", id }, { verb: "remove", id }));
 
   member
     .subcommand("promote", "let a learner vote")
     .argument("<member-id>", ID, parseMemberId)
     .examples("$ quorate member promote c89feb932daef420")
-    .run((globals, id: MemberId) => ask(globals, { kind: "memberPromote", id }, { verb: "promote", id }));
+    .run((globals, id: MemberId) => requestAndPrint(globals, { kind: "memberPromote", id }, { verb: "promote", id }));
 
   member
     .subcommand("update", "change the peer addresses of a member")
@@ -82,7 +88,7 @@ export function registerMember(program: QuorateCommand): void {
     .examples("$ quorate member update c89feb932daef420 --peer-urls ws://127.0.0.1:7501")
     .run(async (globals, id: MemberId, { peerUrls }: UrlOptions) => {
       if (peerUrls === undefined) return fail("badArguments", "member peer urls not provided");
-      return ask(globals, { kind: "memberUpdate", id, peerUrls }, { verb: "update", id });
+      return requestAndPrint(globals, { kind: "memberUpdate", id, peerUrls }, { verb: "update", id });
     });
 }
 
@@ -90,24 +96,24 @@ export function registerMember(program: QuorateCommand): void {
  * Replacing a member may take longer than other requests. The member that handles it first waits until its peer
  * connections have been up for a while.
  */
-const REPLACE_MS = 10_000;
+const REPLACE_TIMEOUT_MS = 10_000;
 
-async function replace(globals: Globals, who: string): Promise<void> {
+async function replace(globals: Globals, nameOrId: string): Promise<void> {
   await withClient(globals, async (client, { signal, timeoutMs }) => {
-    const call = { signal, timeoutMs: Math.max(timeoutMs, REPLACE_MS) };
+    const call = { signal, timeoutMs: Math.max(timeoutMs, REPLACE_TIMEOUT_MS) };
     const { members } = await client.members.list(call);
-    const lost = members.find(({ id, name }) => name === who || id === parseId(who));
+    const lost = members.find(({ id, name }) => name === nameOrId || id === parseId(nameOrId));
     if (lost === undefined) {
       const names = members.map(({ name, peerUrls }) => name || `${peerUrls.join()} which has never run`);
       return fail(
         "error",
-        `there is no member ${who} (there are ${names.join(", ")}): \`quorate member add\` adds one`,
+        `there is no member ${nameOrId} (there are ${names.join(", ")}): \`quorate member add\` adds one`,
       );
     }
     const { id, name, peerUrls, clientUrls, isLearner } = lost;
     for (const url of clientUrls) {
-      const answer = await client.status(url, { signal, timeoutMs: globals.dialTimeoutMs }).catch(() => undefined);
-      if (answer?.header.memberId === id)
+      const response = await client.status(url, { signal, timeoutMs: globals.dialTimeoutMs }).catch(() => undefined);
+      if (response?.header.memberId === id)
         fail("error", `${name} is running and has its data: stop it first if you want to replace it`);
     }
     await client.request({ kind: "memberRemove", id }, call);
@@ -116,7 +122,7 @@ async function replace(globals: Globals, who: string): Promise<void> {
     } catch (error) {
       const others = endpointsOf(members.filter((member) => member.id !== id));
       const again = `quorate member add ${name} --peer-urls ${peerUrls.join()}${isLearner ? " --learner" : ""} --endpoints ${others}`;
-      process.stderr.write(typed(`${name} was removed, but not added again yet: run \`${again}\`\n`));
+      process.stderr.write(withRunnableCommands(`${name} was removed, but not added again yet: run \`${again}\`\n`));
       throw error;
     }
     process.stderr.write(
@@ -130,18 +136,18 @@ function startCommand(name: string, peerUrl: string, members: readonly Member[])
   const { host, port, secure } = parseAddress(peerUrl);
   const clientUrls = members.flatMap((member) => member.clientUrls);
   const taken = [...clientUrls, ...members.flatMap((member) => member.peerUrls)];
-  const isHere = isLoopback(host);
-  const isOpen = !isHere && clientUrls.some((url) => !isLoopback(parseAddress(url).host));
+  const isLocal = isLoopback(host);
+  const isExposed = !isLocal && clientUrls.some((url) => !isLoopback(parseAddress(url).host));
   // As in `quorate cluster`, the client port is the peer port minus one. If it is taken, port 0 lets the OS choose.
-  const clientHost = isHere || isOpen ? host : "127.0.0.1";
+  const clientHost = isLocal || isExposed ? host : "127.0.0.1";
   const beside = formatAddress(clientHost, port - 1, secure);
   const clientUrl = taken.some((url) => isSameAddress(url, beside)) ? formatAddress(clientHost, 0, secure) : beside;
   const words = ["quorate server --name", name, "--join", endpointsOf(members), "--listen-peer-url", peerUrl];
   words.push("--listen-client-url", clientUrl);
   // `quorate certs` writes files with these names.
   if (secure) words.push("--cert-file member.crt --key-file member.key --trusted-ca-file ca.crt");
-  if (isOpen && !secure) words.push("--insecure");
-  if (!isHere && !secure) words.push("--secret-file secret");
+  if (isExposed && !secure) words.push("--insecure");
+  if (!isLocal && !secure) words.push("--secret-file secret");
   return words.join(" ");
 }
 

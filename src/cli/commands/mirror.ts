@@ -21,7 +21,7 @@ Runs until Ctrl-C. To continue later, give --replace.`,
     .examples("$ quorate mirror --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, flags: MirrorFlags) => {
       const { mirror } = await import("../mirror.ts");
-      let trouble = "";
+      let lastError = "";
       await withClusters(globals, flags, (from, to, pairs, bar) =>
         mirror(from, to, {
           ...{ ...pairs, replace: flags.replace === true },
@@ -29,9 +29,9 @@ Runs until Ctrl-C. To continue later, give --replace.`,
             bar.end();
             process.stdout.write(`copied ${keys} keys. Now copying each change, until Ctrl-C\n`);
           },
-          onTrouble(why) {
-            if (why !== trouble) process.stderr.write(`still trying: ${why}\n`);
-            trouble = why;
+          onRetry(why) {
+            if (why !== lastError) process.stderr.write(`still trying: ${why}\n`);
+            lastError = why;
           },
         }),
       );

@@ -1,7 +1,7 @@
 /** `quorate put`: writes one key. */
 import { fail } from "../exit.ts";
 import { addPutFlags, type PutFlags } from "../flags.ts";
-import { ask, type QuorateCommand, readStdin } from "../globals.ts";
+import { type QuorateCommand, readStdin, requestAndPrint } from "../globals.ts";
 import { putOf } from "../operations.ts";
 
 export function registerPut(program: QuorateCommand): void {
@@ -24,6 +24,6 @@ export function registerPut(program: QuorateCommand): void {
       const piped = value === undefined && options.ignoreValue !== true ? await readStdin("the value") : undefined;
       // A script with an unset variable must not overwrite the value with an empty one.
       if (piped?.length === 0) fail("badArguments", 'no value given, and none on stdin; an empty one is ""');
-      await ask(globals, { ...request, value: piped ?? request.value });
+      await requestAndPrint(globals, { ...request, value: piped ?? request.value });
     });
 }

@@ -3,7 +3,7 @@ import { type Command, InvalidArgumentError, Option } from "commander";
 import type { NodeOptions } from "../../node/node.ts";
 import { fail } from "../exit.ts";
 import { commaList, connectionOf, globalsOf, type QuorateCommand } from "../globals.ts";
-import { addSettings, memberList, settingsOf } from "../settings.ts";
+import { addSettings, parseMemberList, settingsOf } from "../settings.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
 
@@ -34,7 +34,7 @@ export function registerServer(program: QuorateCommand): void {
     .setting("advertise-peer-url", "<url>", "where the other members reach this one (the listen address)")
     .switch("auto-tls", "encrypt for clients, with a certificate that this member makes")
     .switch("peer-auto-tls", "encrypt between members, without verifying certificates; all members need this flag")
-    .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", memberList)
+    .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", parseMemberList)
     .setting("join", "<endpoints>", "join the running cluster at these endpoints, after `member add`", commaList)
     .setting(
       "reroute",
@@ -59,9 +59,13 @@ export function registerServer(program: QuorateCommand): void {
       "    --listen-peer-url ws://127.0.0.1:7407",
     )
     .action(async (options: Record<string, unknown>, self: Command) => {
-      const { membersReached, readClusterConfig, readSecret, resolveCluster, startCommand } = await import(
-        "../config.ts"
-      );
+      const {
+        advertisedMembers: membersReached,
+        readClusterConfig,
+        readSecret,
+        resolveCluster,
+        startCommand,
+      } = await import("../config.ts");
       const settings = settingsOf(options);
       const file = settings.config === undefined ? undefined : readClusterConfig(settings.config);
       const cluster = file === undefined ? undefined : resolveCluster(settings, file);
@@ -94,10 +98,10 @@ export function registerServer(program: QuorateCommand): void {
         jwtIssuer,
         tls: given,
       } = cluster ?? resolveCluster(settings, undefined);
-      const makes = { clients: options.autoTls === true, members: options.peerAutoTls === true };
-      if (makes.clients && given?.certFile !== undefined)
+      const autoTls = { clients: options.autoTls === true, members: options.peerAutoTls === true };
+      if (autoTls.clients && given?.certFile !== undefined)
         fail("badArguments", "--auto-tls and --cert-file exclude each other");
-      if (makes.members && given?.peerCertFile !== undefined)
+      if (autoTls.members && given?.peerCertFile !== undefined)
         fail("badArguments", "--peer-auto-tls and --peer-cert-file exclude each other");
       const peers = initial ?? (cluster && membersReached(cluster.members));
       // A listen address from a flag also overrides the advertise address from the configuration file.
@@ -108,7 +112,7 @@ export function registerServer(program: QuorateCommand): void {
       const clientUrl =
         listenClientUrl ??
         own?.clientUrl ??
-        (given?.certFile === undefined && !makes.clients ? "ws://127.0.0.1:7400" : "wss://127.0.0.1:7400");
+        (given?.certFile === undefined && !autoTls.clients ? "ws://127.0.0.1:7400" : "wss://127.0.0.1:7400");
       const peerUrl = listenPeerUrl ?? own?.peerUrl ?? initial?.find((peer) => peer.name === name)?.peerUrl;
       if (initial !== undefined && peerUrl === undefined)
         fail("badArguments", `--initial-cluster has no member "${name}"`);
@@ -116,10 +120,10 @@ export function registerServer(program: QuorateCommand): void {
 
       const ownDir = dir === undefined ? (own?.dir ?? resolve("quorate-data", name)) : resolve(dir);
       let tls = given;
-      if (makes.clients || makes.members) {
-        const { ownCertificates } = await import("../certificates.ts");
+      if (autoTls.clients || autoTls.members) {
+        const { autoTlsCertificates: ownCertificates } = await import("../certificates.ts");
         const urls = [clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl].filter((url) => url !== undefined);
-        tls = { ...given, ...(await ownCertificates(ownDir, urls, makes)) };
+        tls = { ...given, ...(await ownCertificates(ownDir, urls, autoTls)) };
       }
       const { username, password } = join === undefined ? {} : await connectionOf(globalsOf(self));
       const { runMember } = await import("../member.ts");

@@ -5,9 +5,9 @@
 import type { Command } from "commander";
 import type { StaticMember } from "../../replica/options.ts";
 import type { ResolvedCluster } from "../config.ts";
-import { CommandError, fail, reasonOf, typed } from "../exit.ts";
+import { CommandError, fail, reasonOf, withRunnableCommands } from "../exit.ts";
 import { globalsOf, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
-import { memberList } from "../settings.ts";
+import { parseMemberList } from "../settings.ts";
 
 interface RestoreFlags {
   readonly dataDir?: string;
@@ -61,7 +61,7 @@ export function registerSnapshot(program: QuorateCommand): void {
       "the new directory (quorate-data/<name>); with --config but no --name, the directory of the whole cluster",
     )
     .option("--name <name>", 'the member\'s name ("default")')
-    .option("--initial-cluster <list>", "all members, as name=peer-url,...", memberList)
+    .option("--initial-cluster <list>", "all members, as name=peer-url,...", parseMemberList)
     .option("--initial-cluster-token <text>", "token of the new cluster; must differ from the token of the old one")
     .option("--initial-advertise-peer-urls <url>", "this member's address in --initial-cluster")
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
@@ -136,7 +136,9 @@ async function restore(file: string, options: RestoreFlags): Promise<void> {
   }
   if (cluster !== undefined) {
     const { writeRunConfig } = await import("../config.ts");
-    process.stderr.write(`start it with: ${typed(`quorate cluster --config ${writeRunConfig(cluster)}`)}\n`);
+    process.stderr.write(
+      `start it with: ${withRunnableCommands(`quorate cluster --config ${writeRunConfig(cluster)}`)}\n`,
+    );
   }
 }
 
@@ -160,7 +162,7 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
     fail("badArguments", "--config and --initial-cluster exclude each other");
   }
   if (config !== undefined) {
-    const { membersReached, readClusterConfig, resolveCluster } = await import("../config.ts");
+    const { advertisedMembers: membersReached, readClusterConfig, resolveCluster } = await import("../config.ts");
     const whole = name === undefined ? dataDir : undefined;
     const cluster = resolveCluster({ config, token, dir: whole }, readClusterConfig(config));
     const peers = membersReached(cluster.members);

@@ -1,10 +1,10 @@
 /** `quorate status`: a short, human-readable table of the members and their roles. */
 import type { Client } from "../../client/client.ts";
 import type { Member } from "../../protocol/key-value.ts";
-import { Ended, EXIT } from "../exit.ts";
-import { type CallLimits, type QuorateCommand, requireRunning, warnOfMissing, withClient } from "../globals.ts";
+import { EXIT, SilentExit } from "../exit.ts";
+import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 
-const SILENT = "no answer";
+const NO_RESPONSE = "no answer";
 
 export function registerStatus(program: QuorateCommand): void {
   program
@@ -19,9 +19,9 @@ export function registerStatus(program: QuorateCommand): void {
         const byName = members.toSorted((a, b) => (a.name < b.name ? -1 : 1));
         const rows = await Promise.all(byName.map((member) => rowOf(client, member, call)));
         process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...rows]));
-        if (!rows.some(([, , state]) => state === SILENT)) return;
-        await warnOfMissing(client, call);
-        throw new Ended(EXIT.error);
+        if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
+        await warnIfNoQuorum(client, call);
+        throw new SilentExit(EXIT.error);
       });
     });
 }
@@ -31,7 +31,7 @@ async function rowOf(client: Client, member: Member, call: CallLimits): Promise<
   if (url === undefined) return [member.name, member.peerUrls.join(","), "not started yet"];
   const status = await client.status(url, call).catch(() => undefined);
   const state = () => {
-    if (status === undefined) return SILENT;
+    if (status === undefined) return NO_RESPONSE;
     if (status.leader === undefined) return "sees no leader";
     if (status.isLearner) return "learner";
     return status.leader === member.id ? "leader" : "follower";

@@ -1,7 +1,7 @@
 /** `quorate tree`: prints the keys as a tree of folders, with the number of keys in each. */
 import type { Client } from "../../client/client.ts";
 import { type CallLimits, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
-import type { Branch } from "../output.ts";
+import type { TreeNode } from "../output.ts";
 
 interface TreeOptions {
   readonly separator: string;
@@ -33,11 +33,11 @@ async function read(
   prefix: string | Uint8Array,
   options: TreeOptions,
   depth: number,
-): Promise<Pick<Branch, "below" | "more">> {
+): Promise<Pick<TreeNode, "below" | "more">> {
   const { separator, limit, rev: revision } = options;
   const { header, entries, more } = await client.children(prefix, { ...call, separator, limit, revision });
   const at = { ...options, rev: revision || header.revision };
-  const below: Branch[] = [];
+  const below: TreeNode[] = [];
   for (const entry of entries) {
     const isOpen = entry.isFolder && depth > 1;
     const inside = isOpen ? await read(client, call, entry.key, at, depth - 1) : { below: [], more: false };

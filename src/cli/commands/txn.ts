@@ -1,5 +1,5 @@
 /** `quorate txn`: reads compares and two lists of operations from stdin, and runs one of the lists. */
-import { ask, type QuorateCommand } from "../globals.ts";
+import { type QuorateCommand, requestAndPrint } from "../globals.ts";
 
 export function registerTxn(program: QuorateCommand): void {
   program
@@ -14,6 +14,6 @@ export function registerTxn(program: QuorateCommand): void {
     )
     .run(async (globals, options: { readonly interactive?: boolean }) => {
       const { readTxn } = await import("../txn-input.ts");
-      await ask(globals, await readTxn(options.interactive === true));
+      await requestAndPrint(globals, await readTxn(options.interactive === true));
     });
 }

@@ -35,9 +35,9 @@ certificates and the user through that port.`,
             },
           );
         };
-        const { servePage } = await import("../ui/proxy.ts");
-        const login = { username, password, token };
-        const listener = await servePage({ endpoints, tls, port, dialTimeoutMs, login, tokenOf });
+        const { serveUi: servePage } = await import("../ui/proxy.ts");
+        const credentials = { username, password, token };
+        const listener = await servePage({ endpoints, tls, port, dialTimeoutMs, login: credentials, tokenOf });
         process.stdout.write(`${listener.url.replace("ws:", "http:")}/ui/\n`);
         const { signal } = call;
         await new Promise<void>((resolve) => onceAborted(signal, resolve));

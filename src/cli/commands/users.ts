@@ -10,13 +10,13 @@ import { type PermissionType, ROOT } from "../../protocol/permission.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
 import { fail } from "../exit.ts";
 import type { DelFlags } from "../flags.ts";
-import { ask, askHidden, print, type QuorateCommand, readStdin, withClient } from "../globals.ts";
-import { selected } from "../operations.ts";
+import { print, promptHidden, type QuorateCommand, readStdin, requestAndPrint, withClient } from "../globals.ts";
+import { rangeSelection } from "../operations.ts";
 
 type RangeFlags = Pick<DelFlags, "prefix" | "fromKey">;
 
 /** Adds a subcommand without options. Its arguments become the request's `name` and `role`. */
-function simple(
+function addSimpleCommand(
   parent: QuorateCommand,
   usage: string,
   description: string,
@@ -28,7 +28,7 @@ function simple(
     .examples(`$ quorate ${parent.name()} ${usage.replace("<user>", "ann").replace("<role>", "app")}`)
     .run((globals, ...given: readonly unknown[]) => {
       const [name = "", role = ""] = given.filter((each) => typeof each === "string");
-      return ask(globals, { kind, name, role } as AuthRequest, { name, done: done(name, role) });
+      return requestAndPrint(globals, { kind, name, role } as AuthRequest, { name, done: done(name, role) });
     });
 }
 
@@ -43,7 +43,7 @@ export function registerAuth(program: QuorateCommand): void {
       await withClient(globals, async (client, call) => {
         const { users } = (await client.request({ kind: "userList" }, call)).result;
         const roles = await Promise.all(users.map((name) => client.request({ kind: "userGet", name }, call)));
-        const powerless = users.filter((name, i) => name !== ROOT && roles[i]!.result.roles.length === 0);
+        const usersWithoutRole = users.filter((name, i) => name !== ROOT && roles[i]!.result.roles.length === 0);
         const enable = () => client.request({ kind: "authEnable" }, call);
         const response = await enable().catch(async (error: unknown) => {
           if (!StoreError.is(error, "ROOT_ROLE_MISSING")) throw error;
@@ -56,11 +56,18 @@ export function registerAuth(program: QuorateCommand): void {
         await print(globals, response, { done: "Authentication Enabled" });
         const warn = (what: string): unknown => process.stderr.write(`warning: ${what}\n`);
         if (users.length === 1) warn("root is the only user, so every program needs its password now");
-        if (powerless.length > 0) warn(`without a role these users reach no key: ${powerless.join(", ")}`);
+        if (usersWithoutRole.length > 0)
+          warn(`without a role these users reach no key: ${usersWithoutRole.join(", ")}`);
       });
     });
-  simple(auth, "disable", "everybody may do everything again", "authDisable", () => "Authentication Disabled");
-  simple(auth, "status", "whether callers must log in", "authStatus");
+  addSimpleCommand(
+    auth,
+    "disable",
+    "everybody may do everything again",
+    "authDisable",
+    () => "Authentication Disabled",
+  );
+  addSimpleCommand(auth, "status", "whether callers must log in", "authStatus");
 }
 
 export function registerUser(program: QuorateCommand): void {
@@ -87,7 +94,7 @@ export function registerUser(program: QuorateCommand): void {
       const known = noPassword ? "" : (options.newUserPassword ?? (colon < 0 ? undefined : given.slice(colon + 1)));
       const password = known ?? (await newPassword(name, options));
       const request = { kind: "userAdd", name, password, options: noPassword ? { noPassword } : undefined } as const;
-      await ask(globals, request, { done: `User ${name} created` });
+      await requestAndPrint(globals, request, { done: `User ${name} created` });
     });
   user
     .subcommand("passwd", "change a password; the user must log in again")
@@ -96,10 +103,10 @@ export function registerUser(program: QuorateCommand): void {
     .examples("$ quorate user passwd ann")
     .run(async (globals, name: string, options: PasswordFlags) => {
       const password = await newPassword(name, options);
-      await ask(globals, { kind: "userChangePassword", name, password }, { done: "Password updated" });
+      await requestAndPrint(globals, { kind: "userChangePassword", name, password }, { done: "Password updated" });
     });
-  simple(user, "delete <user>", "delete a user", "userDelete", (name) => `User ${name} deleted`);
-  simple(user, "list", "the names of all users", "userList");
+  addSimpleCommand(user, "delete <user>", "delete a user", "userDelete", (name) => `User ${name} deleted`);
+  addSimpleCommand(user, "list", "the names of all users", "userList");
   user
     .subcommand("get", "the roles of a user")
     .argument("<user>", "name")
@@ -116,14 +123,14 @@ export function registerUser(program: QuorateCommand): void {
         }
       });
     });
-  simple(
+  addSimpleCommand(
     user,
     "grant-role <user> <role>",
     "give a user a role",
     "userGrantRole",
     (name, role) => `Role ${role} is granted to user ${name}`,
   );
-  simple(
+  addSimpleCommand(
     user,
     "revoke-role <user> <role>",
     "take a role away",
@@ -140,10 +147,16 @@ export function registerRole(program: QuorateCommand): void {
       "$ quorate role grant-permission app readwrite app/ --prefix",
       "$ quorate role get app",
     );
-  simple(role, "add <role>", "add a role", "roleAdd", (name) => `Role ${name} created`);
-  simple(role, "delete <role>", "delete a role; its users lose it", "roleDelete", (name) => `Role ${name} deleted`);
-  simple(role, "list", "the names of all roles", "roleList");
-  simple(role, "get <role>", "what a role permits", "roleGet");
+  addSimpleCommand(role, "add <role>", "add a role", "roleAdd", (name) => `Role ${name} created`);
+  addSimpleCommand(
+    role,
+    "delete <role>",
+    "delete a role; its users lose it",
+    "roleDelete",
+    (name) => `Role ${name} deleted`,
+  );
+  addSimpleCommand(role, "list", "the names of all roles", "roleList");
+  addSimpleCommand(role, "get <role>", "what a role permits", "roleGet");
 
   const withKeys = (command: QuorateCommand): QuorateCommand =>
     command
@@ -161,8 +174,12 @@ export function registerRole(program: QuorateCommand): void {
     .run(async (globals, name: string, word: string, key: string, end: string | undefined, flags: RangeFlags) => {
       const type = TYPES.find((one) => one === word.toLowerCase());
       if (type === undefined) fail("badArguments", `invalid permission type: ${word}`);
-      const permission = { type, ...selection(key, selected("role grant-permission", end, flags)) };
-      await ask(globals, { kind: "roleGrantPermission", name, permission }, { done: `Role ${name} updated` });
+      const permission = { type, ...selection(key, rangeSelection("role grant-permission", end, flags)) };
+      await requestAndPrint(
+        globals,
+        { kind: "roleGrantPermission", name, permission },
+        { done: `Role ${name} updated` },
+      );
       const [, prefix] = /^(.*\/)\*?$/.exec(key) ?? [];
       if (prefix === undefined || permission.rangeEnd !== undefined) return;
       const all = `for all keys that begin with ${prefix}, grant ${prefix} with --prefix`;
@@ -171,12 +188,12 @@ export function registerRole(program: QuorateCommand): void {
   withKeys(role.subcommand("revoke-permission", "take a permission back").argument("<role>", "name"))
     .examples("$ quorate role revoke-permission app app/ --prefix")
     .run(async (globals, name: string, key: string, end: string | undefined, flags: RangeFlags) => {
-      const keys = selection(key, selected("role revoke-permission", end, flags));
+      const keys = selection(key, rangeSelection("role revoke-permission", end, flags));
       const to = keys.rangeEnd === undefined ? "" : decodeUtf8(keys.rangeEnd);
       const from = decodeUtf8(keys.key);
       const what = to === "" ? `key ${from}` : `range [${from}, ${to === "\0" ? "<open ended>" : `${to})`}`;
       const done = `Permission of ${what} is revoked from role ${name}`;
-      await ask(globals, { kind: "roleRevokePermission", name, ...keys }, { done });
+      await requestAndPrint(globals, { kind: "roleRevokePermission", name, ...keys }, { done });
     });
 }
 
@@ -193,8 +210,8 @@ interface AddFlags extends PasswordFlags {
 async function newPassword(name: string, { interactive }: PasswordFlags): Promise<string> {
   if (interactive === "false") return textOf(await readStdin("the password")).split(/\r?\n/, 1)[0]!;
   const otherwise = "there is no terminal: give the password on stdin, with --interactive=false";
-  const password = await askHidden(`Password of ${name}: `, otherwise);
-  const again = await askHidden(`Type password of ${name} again for confirmation: `, otherwise);
+  const password = await promptHidden(`Password of ${name}: `, otherwise);
+  const again = await promptHidden(`Type password of ${name} again for confirmation: `, otherwise);
   if (password !== again) fail("badArguments", "given passwords are different");
   return password;
 }

@@ -14,10 +14,10 @@ import type {
   CallOptions,
   LeaderChange,
   ServedWatch,
-  WatchOutlet,
+  WatchSender,
   WatchStreamOptions,
 } from "../../protocol/channel.ts";
-import { type Identity, NO_LOGIN, TOKEN_OVER } from "../../protocol/identity.ts";
+import { type Identity, INVALID_AUTH_TOKEN, USER_EMPTY } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { AuthenticateRequest, Request } from "../../protocol/requests.ts";
 import type { Response, StatsResult, StatusResult, WireStats } from "../../protocol/responses.ts";
@@ -26,7 +26,7 @@ import type { SocketHost } from "../../server/listeners/websocket.ts";
 import type { ClientChannel } from "../../transport/client-channel.ts";
 import type { Tls } from "../../transport/node/tls.ts";
 
-export interface EtcdPageOptions {
+export interface EtcdUiBackendOptions {
   readonly endpoints: readonly string[];
   readonly tls: Tls | undefined;
   readonly dialTimeoutMs: number;
@@ -35,64 +35,64 @@ export interface EtcdPageOptions {
 }
 
 /** The timeout for a status request. */
-const STATUS_MS = 1_000;
+const STATUS_TIMEOUT_MS = 1_000;
 
 /** One user's credentials, and the connections that are authenticated with them. */
-interface Reach {
+interface UserConnections {
   readonly login: LoginOptions;
   readonly members: Endpoints;
 }
 
-export class EtcdPage implements SocketHost {
+export class EtcdUiBackend implements SocketHost {
   readonly clock: NodeClock = new NodeClock();
   readonly log: Logger = silent;
   id!: MemberId;
   clusterId!: ClusterId;
   /** etcd reports a missing leader itself. */
   readonly isWithoutLeader = false;
-  readonly #o: EtcdPageOptions;
-  readonly #nobody: Reach;
+  readonly #options: EtcdUiBackendOptions;
+  readonly #anonymous: UserConnections;
   /** By the token that the web UI got for a name and a password. */
-  readonly #users = new Map<string, Reach>();
+  readonly #users = new Map<string, UserConnections>();
   #leaderChanged: () => void = () => {};
 
-  private constructor(options: EtcdPageOptions) {
-    this.#o = options;
-    this.#nobody = this.#reachAs(options.login ?? {});
+  private constructor(options: EtcdUiBackendOptions) {
+    this.#options = options;
+    this.#anonymous = this.#connectAs(options.login ?? {});
   }
 
   /** Rejects if no endpoint responds. */
-  static async open(options: EtcdPageOptions): Promise<EtcdPage> {
-    const page = new EtcdPage(options);
-    const { memberId, clusterId } = await page.#nobody.members.connect();
+  static async open(options: EtcdUiBackendOptions): Promise<EtcdUiBackend> {
+    const page = new EtcdUiBackend(options);
+    const { memberId, clusterId } = await page.#anonymous.members.connect();
     page.id = memberId;
     page.clusterId = clusterId;
     return page;
   }
 
   leader(): LeaderChange {
-    return this.#nobody.members.leader ?? { term: 0, member: undefined };
+    return this.#anonymous.members.leader ?? { term: 0, member: undefined };
   }
 
   onLeader(changed: () => void): void {
     this.#leaderChanged = changed;
   }
 
-  answerNow(): undefined {
+  handleNow(): undefined {
     return undefined;
   }
 
-  answer(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
-    this.#answer(request, call, identity).then(
+  dispatch(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
+    this.#dispatch(request, call, identity).then(
       (response) => caller.resolve(response),
       (error: unknown) => caller.reject(error),
     );
   }
 
-  watch(outlet: WatchOutlet, options: WatchStreamOptions, identity: Identity): ServedWatch {
+  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch {
     let waiting: WatchRequest[] = [];
     let unread = 0;
-    let isOver = false;
+    let isClosed = false;
     let stream: ReturnType<ClientChannel["watch"]> | undefined;
     const resume = (): void => {
       if (!outlet.writable || unread === 0) return;
@@ -100,9 +100,9 @@ export class EtcdPage implements SocketHost {
       unread = 0;
     };
     const begin = async (): Promise<void> => {
-      const channel = await this.#reach(identity).members.connect();
-      if (isOver) return;
-      const receive = (response: Parameters<WatchOutlet["send"]>[0], bytes: number): void => {
+      const channel = await this.#connectionsOf(identity).members.connect();
+      if (isClosed) return;
+      const receive = (response: Parameters<WatchSender["send"]>[0], bytes: number): void => {
         outlet.send(response);
         unread += bytes;
         resume();
@@ -111,7 +111,7 @@ export class EtcdPage implements SocketHost {
       for (const request of waiting) stream.request(request);
       waiting = [];
     };
-    begin().catch((error: unknown) => isOver || outlet.ended(asError(error)));
+    begin().catch((error: unknown) => isClosed || outlet.ended(asError(error)));
     return {
       request: (request) => {
         if (request.kind === "observe") return;
@@ -120,19 +120,19 @@ export class EtcdPage implements SocketHost {
       },
       resume,
       close: () => {
-        isOver = true;
+        isClosed = true;
         stream?.close();
       },
     };
   }
 
   close(): void {
-    for (const { members } of [this.#nobody, ...this.#users.values()]) members.close();
+    for (const { members } of [this.#anonymous, ...this.#users.values()]) members.close();
   }
 
-  #reachAs(login: LoginOptions): Reach {
+  #connectAs(login: LoginOptions): UserConnections {
     const { clock } = this;
-    const { endpoints, tls, dialTimeoutMs } = this.#o;
+    const { endpoints, tls, dialTimeoutMs } = this.#options;
     const members = new Endpoints({
       ...{ clock, endpoints, dialTimeoutMs, preferLeader: false },
       // Begin with the endpoint that the user named first.
@@ -140,7 +140,7 @@ export class EtcdPage implements SocketHost {
       dial: (endpoint, timeoutMs, signal) =>
         dialEtcd(endpointUrl(endpoint, tls !== undefined), { timeoutMs, signal, tls }, login, clock),
       listener: {
-        tell: ({ kind }) => {
+        notify: ({ kind }) => {
           if (kind === "leader") this.#leaderChanged();
         },
       },
@@ -148,48 +148,53 @@ export class EtcdPage implements SocketHost {
     return { login, members };
   }
 
-  #reach(identity: Identity): Reach {
-    if (typeof identity !== "object" || !("token" in identity)) return this.#nobody;
-    const reach = this.#users.get(identity.token);
-    if (reach === undefined) throw new StoreError("UNAUTHENTICATED", { message: TOKEN_OVER });
-    return reach;
+  #connectionsOf(identity: Identity): UserConnections {
+    if (typeof identity !== "object" || !("token" in identity)) return this.#anonymous;
+    const connections = this.#users.get(identity.token);
+    if (connections === undefined) throw new StoreError("UNAUTHENTICATED", { message: INVALID_AUTH_TOKEN });
+    return connections;
   }
 
-  async #answer(request: Request, call: CallOptions, identity: Identity): Promise<Response> {
-    const reach = this.#reach(identity);
-    if (request.kind === "authenticate") return this.#logIn(request);
-    const channel = await reach.members.connect();
-    if (request.kind === "stats") return this.#stats(reach, channel, call);
+  async #dispatch(request: Request, call: CallOptions, identity: Identity): Promise<Response> {
+    const connections = this.#connectionsOf(identity);
+    if (request.kind === "authenticate") return this.#authenticate(request);
+    const channel = await connections.members.connect();
+    if (request.kind === "stats") return this.#stats(connections, channel, call);
     // etcd lists its members even to unauthenticated clients. While authentication is enabled, reject that, so that the
     // web UI prompts for credentials.
-    if (request.kind === "memberList" && credentialsOf(reach.login) === undefined) {
+    if (request.kind === "memberList" && credentialsOf(connections.login) === undefined) {
       const { result } = await channel.call({ kind: "authStatus" }, call);
-      if (result.enabled) throw new StoreError("UNAUTHENTICATED", { message: NO_LOGIN });
+      if (result.enabled) throw new StoreError("UNAUTHENTICATED", { message: USER_EMPTY });
     }
     return channel.call(request, call);
   }
 
-  async #logIn({ name: username, password }: AuthenticateRequest): Promise<Response> {
+  async #authenticate({ name: username, password }: AuthenticateRequest): Promise<Response> {
     // The web UI authenticates again on each new connection.
-    const isSame = ({ login }: Reach): boolean => login.username === username && login.password === password;
-    const [known, reach = this.#reachAs({ username, password })] =
+    const isSame = ({ login }: UserConnections): boolean => login.username === username && login.password === password;
+    const [known, connections = this.#connectAs({ username, password })] =
       [...this.#users].find(([, each]) => isSame(each)) ?? [];
-    const { clusterId, memberId, leader } = await reach.members.connect();
+    const { clusterId, memberId, leader } = await connections.members.connect();
     const token = known ?? toHex(new NodeRandom().bytes(16));
-    this.#users.set(token, reach);
+    this.#users.set(token, connections);
     const header = { clusterId, memberId, revision: 0, raftTerm: leader?.term ?? 0 } as Response["header"];
     return { header, result: { kind: "authenticate", token } };
   }
 
-  async #stats(reach: Reach, channel: ClientChannel, call: CallOptions): Promise<Response<StatsResult>> {
+  async #stats(
+    connections: UserConnections,
+    channel: ClientChannel,
+    call: CallOptions,
+  ): Promise<Response<StatsResult>> {
     const { header, result } = await channel.call({ kind: "memberList" }, call);
     const members = result.members.map(async (member): Promise<WireStats> => {
       try {
         // A member's address may be unreachable from here. For the member that is already connected, reuse that
         // connection.
-        const to = member.id === channel.memberId ? channel : await reach.members.connectTo(member.clientUrls[0] ?? "");
-        const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_MS });
-        return vitalsOf(member, result, this.clock.wallNow());
+        const to =
+          member.id === channel.memberId ? channel : await connections.members.connectTo(member.clientUrls[0] ?? "");
+        const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_TIMEOUT_MS });
+        return statsOf(member, result, this.clock.wallNow());
       } catch (error) {
         const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
         return { member, error: messageOf(error), ...none };
@@ -200,7 +205,7 @@ export class EtcdPage implements SocketHost {
 }
 
 /** An etcd member reports fewer stats than a quorate member. */
-function vitalsOf(member: Member, status: StatusResult, time: number): WireStats {
+function statsOf(member: Member, status: StatusResult, time: number): WireStats {
   const { version, leader, revision, raftTerm, raftIndex, raftAppliedIndex, dbSize, dbSizeInUse } = status;
   const figures = {
     time,

@@ -6,20 +6,20 @@ import { encodeUtf8 } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import type { LoginOptions } from "../../client/connection.ts";
-import { serverAt } from "../../node/connect-etcd.ts";
+import { detectServer } from "../../node/connect-etcd.ts";
 import { type ClientTls, openClientTls } from "../../node/tls.ts";
 import { silent } from "../../platform/log.ts";
-import { loadPage } from "../../platform/node/ui-assets.ts";
-import { PageDoor } from "../../server/listeners/ui.ts";
+import { loadUi } from "../../platform/node/ui-assets.ts";
+import { UiEndpoint } from "../../server/listeners/ui.ts";
 import { ClientListener } from "../../server/listeners/websocket.ts";
 import { FROM_CLIENT, FrameWriter } from "../../transport/client-wire.ts";
-import { type HttpExchange, sendAnswer, textAnswer } from "../../transport/http-exchange.ts";
+import { type HttpExchange, sendResponse, textResponse } from "../../transport/http-exchange.ts";
 import type { Connection, Listener } from "../../transport/network.ts";
 import type { Tls } from "../../transport/node/tls.ts";
 import { WebSocketNetwork } from "../../transport/node/websocket.ts";
-import { EtcdPage } from "./etcd-adapter.ts";
+import { EtcdUiBackend } from "./etcd-adapter.ts";
 
-export interface PageProxyOptions {
+export interface UiProxyOptions {
   readonly endpoints: readonly string[];
   readonly tls?: ClientTls | undefined;
   /** 0 picks a free port. */
@@ -36,10 +36,10 @@ const MAX_FRAME_BYTES = 1 << 30;
  * The limit for frames that are buffered while the proxy connects to a member. A browser sends its hello, and then
  * waits for the member's response.
  */
-const GREETING_FRAMES_MAX = 4;
+const MAX_EARLY_FRAMES = 4;
 
 /** Listens on the loopback address. Quorate members decide what the web UI may do, by their `ui` option. */
-export async function servePage(options: PageProxyOptions): Promise<Listener> {
+export async function serveUi(options: UiProxyOptions): Promise<Listener> {
   const { endpoints, tls: given, port, dialTimeoutMs, login, tokenOf } = options;
   const tls = given === undefined ? undefined : await openClientTls(given, silent);
   const network = new WebSocketNetwork({ tls });
@@ -48,15 +48,15 @@ export async function servePage(options: PageProxyOptions): Promise<Listener> {
   );
   const url = `ws://127.0.0.1:${port}`;
   const here = { members: () => [], userName: () => undefined, log: silent };
-  const isEtcd = await isOfEtcd(endpoints, tls, dialTimeoutMs);
+  const isEtcd = await isEtcdCluster(endpoints, tls, dialTimeoutMs);
   const user = login?.username;
-  const door = new PageDoor(here, { ui: "edit", listenClientUrl: url, loadPage, isEtcd, user });
+  const uiEndpoint = new UiEndpoint(here, { ui: "edit", listenClientUrl: url, loadUi: loadUi, isEtcd, user });
   const onRequest = (exchange: HttpExchange): void => {
-    if (!door.serve(exchange)) sendAnswer(exchange, textAnswer(404, "the page is at /ui/\n"));
+    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "the page is at /ui/\n"));
   };
   if (isEtcd) {
-    const host = await EtcdPage.open({ endpoints, tls, dialTimeoutMs, login });
-    const options = { network, url, allowedOrigins: [], maxFrameBytes: MAX_FRAME_BYTES, page: door, onRequest };
+    const host = await EtcdUiBackend.open({ endpoints, tls, dialTimeoutMs, login });
+    const options = { network, url, allowedOrigins: [], maxFrameBytes: MAX_FRAME_BYTES, page: uiEndpoint, onRequest };
     const listener = new ClientListener(host, options);
     const close = async (): Promise<void> => {
       await listener.close();
@@ -77,42 +77,42 @@ export async function servePage(options: PageProxyOptions): Promise<Listener> {
     }
     throw last;
   };
-  const bridge = async (near: Connection): Promise<void> => {
+  const bridge = async (browser: Connection): Promise<void> => {
     const early: Uint8Array[] = [];
-    let isOver = false;
-    near.onFrame = (frame) => {
-      if (early.push(frame) > GREETING_FRAMES_MAX) near.close("too many frames before the member answered");
+    let isClosed = false;
+    browser.onFrame = (frame) => {
+      if (early.push(frame) > MAX_EARLY_FRAMES) browser.close("too many frames before the member answered");
     };
-    near.onClose = () => {
-      isOver = true;
+    browser.onClose = () => {
+      isClosed = true;
     };
     try {
       const token = await tokenOf?.();
-      const far = await dial();
-      if (isOver) {
-        far.close("the page is gone");
+      const member = await dial();
+      if (isClosed) {
+        member.close("the page is gone");
         return;
       }
-      far.onFrame = (greeting) => {
+      member.onFrame = (hello) => {
         // The member has sent its hello, so it accepts the token now. All requests of the web UI come after it.
-        if (token !== undefined) far.send(loginFrame(token));
-        far.onFrame = (frame) => near.send(frame);
-        near.send(greeting);
+        if (token !== undefined) member.send(loginFrame(token));
+        member.onFrame = (frame) => browser.send(frame);
+        browser.send(hello);
       };
-      far.onClose = (reason) => near.close(reason);
-      near.onFrame = (frame) => far.send(frame);
-      near.onClose = (reason) => far.close(reason);
-      for (const frame of early) far.send(frame);
+      member.onClose = (reason) => browser.close(reason);
+      browser.onFrame = (frame) => member.send(frame);
+      browser.onClose = (reason) => member.close(reason);
+      for (const frame of early) member.send(frame);
     } catch (error) {
-      near.close(messageOf(error));
+      browser.close(messageOf(error));
     }
   };
   return network.listen({
     url,
     maxFrameBytes: MAX_FRAME_BYTES,
     allowedOrigins: [],
-    judgePage: door.judge,
-    onConnection: (near) => void bridge(near),
+    checkUiRequest: uiEndpoint.checkOrigin,
+    onConnection: (browser) => void bridge(browser),
     onRequest,
   });
 }
@@ -123,9 +123,9 @@ function loginFrame(token: string): Uint8Array {
   return writer.finish();
 }
 
-async function isOfEtcd(endpoints: readonly string[], tls: Tls | undefined, timeoutMs: number): Promise<boolean> {
+async function isEtcdCluster(endpoints: readonly string[], tls: Tls | undefined, timeoutMs: number): Promise<boolean> {
   for (const endpoint of endpoints) {
-    const server = await serverAt(endpointUrl(endpoint, tls !== undefined), { timeoutMs, tls });
+    const server = await detectServer(endpointUrl(endpoint, tls !== undefined), { timeoutMs, tls });
     if (server !== undefined) return server === "etcd";
   }
   return false;

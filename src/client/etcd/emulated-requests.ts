@@ -4,8 +4,8 @@
  */
 import { equalBytes, fromByteString, toByteString } from "../../base/bytes.ts";
 import { compareIds, type LeaseId, type Revision } from "../../base/ids.ts";
-import { endOf, folderOf, LEVEL_ENTRIES_MAX, levelSpan, lowOf } from "../../protocol/folders.ts";
-import { LEVEL_COUNT_MAX, prefixEnd, selecting } from "../../protocol/range.ts";
+import { CHILD_ENTRIES_MAX, childrenSpan, endOf, folderOf, lowOf } from "../../protocol/folders.ts";
+import { FOLDER_COUNT_MAX, prefixEnd, selecting } from "../../protocol/range.ts";
 import type { ChildrenRequest, LeasesRequest, RangeRequest, Request } from "../../protocol/requests.ts";
 import type {
   ChildEntry,
@@ -16,37 +16,37 @@ import type {
   ResultOf,
 } from "../../protocol/responses.ts";
 
-export type Ask = <Q extends Request>(request: Q) => Promise<Response<ResultOf<Q>>>;
+export type SendRequest = <Q extends Request>(request: Q) => Promise<Response<ResultOf<Q>>>;
 
 /** Keys per response. After a large folder we request fewer, because the next folder is probably large too. */
-const PAGE = 512;
-const PAGE_MIN = 8;
+const PAGE_KEYS = 512;
+const MIN_PAGE_KEYS = 8;
 /** etcd's limit for operations in one transaction. */
-const TXN_OPS = 128;
+const MAX_TXN_OPS = 128;
 /** How many lease requests are in flight at once. */
-const LEASES_AT_ONCE = 64;
+const LEASE_CONCURRENCY = 64;
 
 /**
  * etcd counts all keys of a range, even if it returns only a few. So after a large folder, we read only a narrow range
  * after it. Then we widen the range step by step, until the next large folder.
  */
-export async function level(request: ChildrenRequest, ask: Ask): Promise<Response<ChildrenResult>> {
-  const { prefix, separator, limit = 0, revision: asked = 0, serializable } = request;
-  const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
-  const { low, high } = levelSpan(request);
+export async function emulateChildren(request: ChildrenRequest, send: SendRequest): Promise<Response<ChildrenResult>> {
+  const { prefix, separator, limit = 0, revision: requestedRevision = 0, serializable } = request;
+  const maxEntries = limit <= 0 ? CHILD_ENTRIES_MAX : Math.min(limit, CHILD_ENTRIES_MAX);
+  const { low, high } = childrenSpan(request);
   const entries: { -readonly [K in keyof ChildEntry]: ChildEntry[K] }[] = [];
   /** Folders whose keys we have not all seen. They are counted at the end. */
   const large: ChildEntry[] = [];
   let header: Response["header"] | undefined;
-  let at = asked;
-  let page = PAGE;
+  let at = requestedRevision;
+  let page = PAGE_KEYS;
   let from = low;
   let to = high;
   let step = 1;
   do {
     const span = selecting({ single: false, low: from === "" ? "\0" : from, high: to });
     const range: RangeRequest = { kind: "range", ...span, limit: page, keysOnly: true, revision: at, serializable };
-    const { header: newest, result } = await ask(range);
+    const { header: newest, result } = await send(range);
     header ??= newest;
     // Read all further ranges at the revision of the first one.
     if (at <= 0) at = newest.revision;
@@ -62,27 +62,27 @@ export async function level(request: ChildrenRequest, ask: Ask): Promise<Respons
       from = to;
       to = widened(from, prefix.length, step, high);
       step *= 2;
-      page = Math.min(PAGE, 4 * page);
+      page = Math.min(PAGE_KEYS, 4 * page);
     } else if (last?.isFolder === true) {
       large.push(last);
       from = lowOf(endOf(last.key));
       step = 2;
       to = widened(from, prefix.length, step, high);
-      page = Math.max(PAGE_MIN, page / 4);
+      page = Math.max(MIN_PAGE_KEYS, page / 4);
     } else from = `${toByteString(last!.key)}\0`;
-  } while (entries.length <= most && from < high);
-  const kept = entries.slice(0, most);
+  } while (entries.length <= maxEntries && from < high);
+  const kept = entries.slice(0, maxEntries);
   await count(
     kept.filter((entry) => large.includes(entry)),
     { revision: at, serializable },
-    ask,
+    send,
   );
-  for (const entry of kept) entry.count = Math.min(entry.count, LEVEL_COUNT_MAX + 1);
+  for (const entry of kept) entry.count = Math.min(entry.count, FOLDER_COUNT_MAX + 1);
   const result: ChildrenResult = {
     kind: "children",
     revision: header.revision,
     entries: kept,
-    more: entries.length > most,
+    more: entries.length > maxEntries,
   };
   return { header, result };
 }
@@ -98,36 +98,36 @@ function widened(from: string, prefixLength: number, step: number, high: string)
 async function count(
   folders: readonly { readonly key: Uint8Array; count: number }[],
   how: Pick<RangeRequest, "revision" | "serializable">,
-  ask: Ask,
+  send: SendRequest,
 ): Promise<void> {
-  for (let i = 0; i < folders.length; i += TXN_OPS) {
-    const some = folders.slice(i, i + TXN_OPS);
+  for (let i = 0; i < folders.length; i += MAX_TXN_OPS) {
+    const some = folders.slice(i, i + MAX_TXN_OPS);
     const success = some.map(
       ({ key }): RangeRequest => ({ kind: "range", key, rangeEnd: prefixEnd(key), countOnly: true, ...how }),
     );
-    const { result } = await ask({ kind: "txn", compare: [], success, failure: [] });
+    const { result } = await send({ kind: "txn", compare: [], success, failure: [] });
     for (const [n, counted] of result.results.entries()) if (counted.kind === "range") some[n]!.count = counted.count;
   }
 }
 
-export async function leases(request: LeasesRequest, ask: Ask): Promise<Response<LeasesResult>> {
+export async function emulateLeaseDetails(request: LeasesRequest, send: SendRequest): Promise<Response<LeasesResult>> {
   const { by = "id", startAfter: after, limit = 0 } = request;
-  const most = limit <= 0 ? LEVEL_ENTRIES_MAX : Math.min(limit, LEVEL_ENTRIES_MAX);
-  const { header, result } = await ask({ kind: "leaseList" });
+  const maxEntries = limit <= 0 ? CHILD_ENTRIES_MAX : Math.min(limit, CHILD_ENTRIES_MAX);
+  const { header, result } = await send({ kind: "leaseList" });
   const ids = result.leases.filter((id) => after === undefined || id > after).sort(compareIds);
   const details: LeaseDetails[] = [];
   // To find the leases that expire first, we need the TTLs of all leases.
-  const wanted = by === "expiry" ? ids : ids.slice(0, most);
-  for (let i = 0; i < wanted.length; i += LEASES_AT_ONCE) {
-    const some = await Promise.all(wanted.slice(i, i + LEASES_AT_ONCE).map((id) => detailsOf(id, ask)));
+  const wanted = by === "expiry" ? ids : ids.slice(0, maxEntries);
+  for (let i = 0; i < wanted.length; i += LEASE_CONCURRENCY) {
+    const some = await Promise.all(wanted.slice(i, i + LEASE_CONCURRENCY).map((id) => detailsOf(id, send)));
     details.push(...some.filter((lease) => lease !== undefined));
   }
   if (by === "expiry") details.sort((a, b) => a.ttl - b.ttl || compareIds(a.id, b.id));
-  return { header, result: { kind: "leases", leases: details.slice(0, most), more: ids.length > most } };
+  return { header, result: { kind: "leases", leases: details.slice(0, maxEntries), more: ids.length > maxEntries } };
 }
 
 /** Returns `undefined` if the lease has just expired or been revoked. */
-async function detailsOf(id: LeaseId, ask: Ask): Promise<LeaseDetails | undefined> {
-  const { ttl, grantedTtl, keys } = (await ask({ kind: "leaseTimeToLive", id, keys: true })).result;
+async function detailsOf(id: LeaseId, send: SendRequest): Promise<LeaseDetails | undefined> {
+  const { ttl, grantedTtl, keys } = (await send({ kind: "leaseTimeToLive", id, keys: true })).result;
   return ttl < 0 ? undefined : { id, ttl, grantedTtl, keys: keys.length, key: keys[0] };
 }

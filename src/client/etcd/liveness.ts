@@ -2,20 +2,20 @@
  * gRPC keepalive: detects whether a silent etcd member is still alive. etcd closes the connection of a client that
  * pings more often than every five seconds, or without a call in flight.
  */
-import { type Clock, patience, type Timer } from "../../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 
 /**
  * The minimum interval between two pings. etcd's limit is five seconds. The rest is a margin: if one ping arrives late,
  * etcd sees a shorter interval until the next one.
  */
-const BETWEEN_MS = 5_500;
+const MIN_PING_INTERVAL_MS = 5_500;
 /** How long a member may be silent before a ping, if only watches are open. Watches are silent while no key changes. */
-const EVENTS_MS = 10_000;
-const TIME_MS = 1_000;
-const TIMEOUT_MS = 3_000;
-const BEAT_MS = 500;
+const WATCH_IDLE_MS = 10_000;
+const KEEPALIVE_TIME_MS = 1_000;
+const KEEPALIVE_TIMEOUT_MS = 3_000;
+const CHECK_INTERVAL_MS = 500;
 /** After a long silence, a member must respond to a ping within this time before it gets a request. */
-const PROOF_MS = 700;
+const PROBE_TIMEOUT_MS = 700;
 
 export interface LivenessOptions {
   readonly clock: Clock;
@@ -27,32 +27,32 @@ export interface LivenessOptions {
 }
 
 export class Liveness {
-  readonly #o: LivenessOptions;
-  #heardAt: number;
+  readonly #options: LivenessOptions;
+  #lastActivityAt: number;
   #pingedAt = -Infinity;
   #isSuspect = false;
-  #beat: Timer | undefined;
-  #patience: Timer | undefined;
+  #checkTimer: Timer | undefined;
+  #pingTimer: Timer | undefined;
   /** Ends the wait for the response to the last ping. */
-  #goOn: () => void = () => {};
-  #proof: Promise<void> | undefined;
+  #resolvePing: () => void = () => {};
+  #pendingProbe: Promise<void> | undefined;
 
   constructor(options: LivenessOptions) {
-    this.#o = options;
-    this.#heardAt = options.clock.now();
+    this.#options = options;
+    this.#lastActivityAt = options.clock.now();
   }
 
   /** Call this when a call or a watch starts. */
-  begun(): void {
-    if (this.#beat !== undefined) return;
+  noteCallStarted(): void {
+    if (this.#checkTimer !== undefined) return;
     // Until now the member had nothing to respond to, so its silence does not count.
-    this.heard();
-    this.#beat = this.#o.clock.every(BEAT_MS, () => this.#look());
+    this.noteActivity();
+    this.#checkTimer = this.#options.clock.every(CHECK_INTERVAL_MS, () => this.#check());
   }
 
-  heard(): void {
+  noteActivity(): void {
     this.#isSuspect = false;
-    this.#heardAt = this.#o.clock.now();
+    this.#lastActivityAt = this.#options.clock.now();
   }
 
   /**
@@ -61,30 +61,35 @@ export class Liveness {
    */
   suspect(): void {
     this.#isSuspect = true;
-    this.#look();
+    this.#check();
   }
 
   stop(): void {
-    this.#beat?.cancel();
-    this.#patience?.cancel();
+    this.#checkTimer?.cancel();
+    this.#pingTimer?.cancel();
     // A waiting request then finds the connection closed.
-    this.#goOn();
+    this.#resolvePing();
   }
 
-  #look(): void {
-    const { clock, awaits, keepAliveTimeMs = TIME_MS, keepAliveTimeoutMs = TIMEOUT_MS } = this.#o;
+  #check(): void {
+    const {
+      clock,
+      awaits,
+      keepAliveTimeMs = KEEPALIVE_TIME_MS,
+      keepAliveTimeoutMs = KEEPALIVE_TIMEOUT_MS,
+    } = this.#options;
     const awaited = awaits();
     if (awaited === "nothing") {
       this.#isSuspect = false;
-      this.#beat?.cancel();
-      this.#beat = undefined;
+      this.#checkTimer?.cancel();
+      this.#checkTimer = undefined;
       return;
     }
     const now = clock.now();
-    if (now - this.#pingedAt < BETWEEN_MS) return;
-    const silentMs = awaited === "answers" ? Math.min(keepAliveTimeMs, EVENTS_MS) : EVENTS_MS;
+    if (now - this.#pingedAt < MIN_PING_INTERVAL_MS) return;
+    const silentMs = awaited === "answers" ? Math.min(keepAliveTimeMs, WATCH_IDLE_MS) : WATCH_IDLE_MS;
     if (this.#isSuspect) void this.#ping(keepAliveTimeoutMs / 3);
-    else if (now - this.#heardAt >= silentMs) void this.#ping(keepAliveTimeoutMs);
+    else if (now - this.#lastActivityAt >= silentMs) void this.#ping(keepAliveTimeoutMs);
   }
 
   /**
@@ -92,35 +97,35 @@ export class Liveness {
    * would not have noticed. Returns a promise if the request must wait. It resolves once the member has responded to a
    * ping, or counts as lost.
    */
-  proof(): Promise<void> | undefined {
-    const now = this.#o.clock.now();
-    if (now - Math.max(this.#heardAt, this.#pingedAt) >= BETWEEN_MS) {
-      this.#proof = this.#ping(PROOF_MS).finally(() => {
-        this.#proof = undefined;
+  probeIfIdle(): Promise<void> | undefined {
+    const now = this.#options.clock.now();
+    if (now - Math.max(this.#lastActivityAt, this.#pingedAt) >= MIN_PING_INTERVAL_MS) {
+      this.#pendingProbe = this.#ping(PROBE_TIMEOUT_MS).finally(() => {
+        this.#pendingProbe = undefined;
       });
     }
-    return this.#proof;
+    return this.#pendingProbe;
   }
 
   async #ping(timeoutMs: number): Promise<void> {
-    if (this.#patience !== undefined) return;
-    const { clock, ping, lost } = this.#o;
+    if (this.#pingTimer !== undefined) return;
+    const { clock, ping, lost } = this.#options;
     this.#isSuspect = false;
     this.#pingedAt = clock.now();
     const before = this.#pingedAt;
     await new Promise<void>((resolve) => {
-      this.#goOn = resolve;
-      const timer = patience(clock, timeoutMs, () => {
-        this.#patience = undefined;
-        if (this.#heardAt <= before) lost();
+      this.#resolvePing = resolve;
+      const timer = pauseAwareTimeout(clock, timeoutMs, () => {
+        this.#pingTimer = undefined;
+        if (this.#lastActivityAt <= before) lost();
         resolve();
       });
-      this.#patience = timer;
+      this.#pingTimer = timer;
       void ping().then(() => {
-        if (this.#patience !== timer) return;
+        if (this.#pingTimer !== timer) return;
         timer.cancel();
-        this.#patience = undefined;
-        this.heard();
+        this.#pingTimer = undefined;
+        this.noteActivity();
         resolve();
       });
     });

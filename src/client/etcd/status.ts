@@ -1,11 +1,11 @@
 /** Maps the gRPC status of a call to a real etcd to a `StoreError`. */
-import { messageOf, outcomeWithoutAnswer, StoreError } from "../../base/errors.ts";
+import { messageOf, outcomeWithoutResponse, StoreError } from "../../base/errors.ts";
 import { percentDecoded } from "../../protocol/etcd/framing.ts";
 import { errorOf, GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Headers } from "../../transport/http-exchange.ts";
 
 /** The error of a completed call, or `undefined` if it succeeded. */
-export function endOfCall(status: number, fields: Headers): StoreError | undefined {
+export function errorOfCall(status: number, fields: Headers): StoreError | undefined {
   const code = fields["grpc-status"];
   if (code === undefined) {
     // A proxy responded, or the response was truncated.
@@ -20,8 +20,8 @@ export function endOfCall(status: number, fields: Headers): StoreError | undefin
  * with such a response was applied. `error` comes from decoding. Catch it inside the data callback, because an error
  * thrown out of that callback crashes the process.
  */
-export function unreadable(error: unknown, isRead: boolean): StoreError {
-  const outcome = outcomeWithoutAnswer(isRead, "answered");
+export function undecodableResponse(error: unknown, isRead: boolean): StoreError {
+  const outcome = outcomeWithoutResponse(isRead, "answered");
   if (error instanceof GrpcError && error.code === GRPC.RESOURCE_EXHAUSTED) {
     return new StoreError("RESPONSE_TOO_LARGE", { outcome, cause: error });
   }

@@ -6,31 +6,31 @@ import {
   type WatchStream,
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
-import { FRONT_BYTES, framed, MessageDeframer } from "../../protocol/etcd/framing.ts";
+import { FRAME_PREFIX_BYTES, framed, MessageDeframer } from "../../protocol/etcd/framing.ts";
 import { WATCH } from "../../protocol/etcd/messages.ts";
-import { errorOf, GRPC, isTokenOver } from "../../protocol/etcd/status.ts";
+import { errorOf, GRPC, isTokenExpired } from "../../protocol/etcd/status.ts";
 import type { ResponseHeader } from "../../protocol/key-value.ts";
 import type { WatchRequest, WireWatchResponse } from "../../protocol/watch.ts";
 import type { HttpCall } from "../../transport/http-client.ts";
-import { endOfCall, unreadable } from "./status.ts";
+import { errorOfCall, undecodableResponse } from "./status.ts";
 
 export interface EtcdWatchHost {
   readonly version: string;
   readonly request: (path: string) => HttpCall;
-  readonly heard: () => void;
-  readonly seen: (header: ResponseHeader) => void;
+  readonly noteActivity: () => void;
+  readonly observeHeader: (header: ResponseHeader) => void;
   /** Requests a header with the member's current revision. */
-  readonly newestHeader: () => Promise<ResponseHeader>;
-  readonly logIn: () => Promise<void>;
+  readonly currentHeader: () => Promise<ResponseHeader>;
+  readonly authenticate: () => Promise<void>;
   readonly ended: () => void;
 }
 
-const PLAIN = {
+const RESPONSE_DEFAULTS = {
   ...{ watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
 } as const;
 
 /** True if etcd sends a progress notification only after the events that it covers: since 3.4.31, 3.5.13 and 3.6. */
-function tellsProgress(version: string): boolean {
+function hasReliableProgress(version: string): boolean {
   const [major = 0, minor = 0, patch = 0] = version.split(/[.-]/).map(Number);
   if (major !== 3 || minor > 5) return true;
   return patch >= (minor === 5 ? 13 : 31);
@@ -44,16 +44,16 @@ export class EtcdWatch implements WatchStream {
   readonly #windowBytes: number;
   readonly #messages: MessageDeframer;
   #call: HttpCall | undefined;
-  #waiting: WatchRequest[] = [];
+  #queue: WatchRequest[] = [];
   /** True while the next request must wait for the response to the previous one. */
   #isBusy = false;
   /** etcd's current revision when the latest watcher was requested. Undefined if that request had a start revision. */
-  #after: ResponseHeader | undefined;
+  #createdHeader: ResponseHeader | undefined;
   /** The highest start revision of a watcher on this stream. 0 once an event shows that the store has reached it. */
-  #start = 0;
-  #unread = 0;
+  #maxStartRevision = 0;
+  #unreadBytes = 0;
   #isPaused = false;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(receiver: WatchReceiver, { windowBytes = WATCH_WINDOW_BYTES }: WatchStreamOptions, host: EtcdWatchHost) {
     this.#receiver = receiver;
@@ -63,38 +63,38 @@ export class EtcdWatch implements WatchStream {
   }
 
   request(request: WatchRequest): void {
-    if (this.#isOver) return;
-    this.#waiting.push(request);
+    if (this.#isClosed) return;
+    this.#queue.push(request);
     this.#next();
   }
 
   consumed(bytes: number): void {
-    this.#unread -= bytes;
-    if (!this.#isPaused || this.#unread * 2 > this.#windowBytes) return;
+    this.#unreadBytes -= bytes;
+    if (!this.#isPaused || this.#unreadBytes * 2 > this.#windowBytes) return;
     this.#isPaused = false;
     this.#call?.resume();
   }
 
   close(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#waiting = [];
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#queue = [];
     this.#call?.cancel();
     this.#host.ended();
   }
 
   end(error: StoreError): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.close();
     this.#receiver.ended(error);
   }
 
   #next(): void {
-    while (!this.#isBusy && !this.#isOver) {
-      const request = this.#waiting.shift();
+    while (!this.#isBusy && !this.#isClosed) {
+      const request = this.#queue.shift();
       if (request === undefined) return;
       if (request.kind === "create") void this.#create(request);
-      else if (request.kind === "progress") this.#askProgress();
+      else if (request.kind === "progress") this.#requestProgress();
       else this.#send(request);
     }
   }
@@ -103,23 +103,24 @@ export class EtcdWatch implements WatchStream {
    * etcd does not respond to a progress request while the watcher's start revision is higher than the store's current
    * revision. Such a watcher cannot have missed anything, so we synthesize the response.
    */
-  #askProgress(): void {
-    const { version, newestHeader } = this.#host;
-    if (!tellsProgress(version)) {
+  #requestProgress(): void {
+    const { version, currentHeader } = this.#host;
+    if (!hasReliableProgress(version)) {
       const message = `quorate: etcd ${version} reports progress before it has delivered the events: use 3.5.13 or later`;
       this.end(new StoreError("NOT_SUPPORTED_BY_ETCD", { message }));
       return;
     }
-    if (this.#start === 0) {
+    if (this.#maxStartRevision === 0) {
       this.#send({ kind: "progress" });
       return;
     }
     this.#isBusy = true;
-    newestHeader().then(
+    currentHeader().then(
       (header) => {
         this.#isBusy = false;
-        if (this.#isOver) return;
-        if (header.revision < this.#start) this.#receiver.receive({ ...PLAIN, watchId: -1, header, events: [] }, 0);
+        if (this.#isClosed) return;
+        if (header.revision < this.#maxStartRevision)
+          this.#receiver.receive({ ...RESPONSE_DEFAULTS, watchId: -1, header, events: [] }, 0);
         else this.#send({ kind: "progress" });
         this.#next();
       },
@@ -139,63 +140,63 @@ export class EtcdWatch implements WatchStream {
   async #create(create: Create): Promise<void> {
     if (create.resumed === true) {
       // etcd has no `resumed` option. Reject it, as an older quorate member does.
-      this.#later(new StoreError("INVALID_REQUEST"));
+      this.#failAsync(new StoreError("INVALID_REQUEST"));
       return;
     }
     this.#isBusy = true;
-    this.#after = undefined;
+    this.#createdHeader = undefined;
     let { startRevision = 0 } = create;
     if (startRevision === 0) {
       try {
-        this.#after = await this.#host.newestHeader();
+        this.#createdHeader = await this.#host.currentHeader();
       } catch (error) {
         this.#failed(error);
         return;
       }
-      startRevision = this.#after.revision + 1;
+      startRevision = this.#createdHeader.revision + 1;
     }
-    this.#start = Math.max(this.#start, startRevision);
-    if (!this.#isOver) this.#send({ ...create, startRevision });
+    this.#maxStartRevision = Math.max(this.#maxStartRevision, startRevision);
+    if (!this.#isClosed) this.#send({ ...create, startRevision });
   }
 
   #failed(error: unknown): void {
     this.end(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
   }
 
-  #later(error: StoreError): void {
+  #failAsync(error: StoreError): void {
     this.#isBusy = true;
     void Promise.resolve().then(() => this.end(error));
   }
 
   #send(request: WatchRequest): void {
     this.#call ??= this.#open();
-    this.#call.write(framed(WATCH.request.encode(request, FRONT_BYTES)));
+    this.#call.write(framed(WATCH.request.encode(request, FRAME_PREFIX_BYTES)));
   }
 
   #open(): HttpCall {
     const call = this.#host.request(WATCH.path);
     call.onData = (part) => {
-      this.#host.heard();
+      this.#host.noteActivity();
       const take = (message: Uint8Array): void => {
-        if (this.#isOver) return;
+        if (this.#isClosed) return;
         const received = this.#receive(WATCH.response.decode(message));
         if (received === undefined) return;
-        this.#host.seen(received.header);
-        this.#unread += message.length;
+        this.#host.observeHeader(received.header);
+        this.#unreadBytes += message.length;
         this.#receiver.receive(received, message.length);
-        if (this.#isPaused || this.#unread < this.#windowBytes) return;
+        if (this.#isPaused || this.#unreadBytes < this.#windowBytes) return;
         this.#isPaused = true;
         call.pause();
       };
       try {
         this.#messages.push(part, take);
       } catch (error) {
-        this.end(unreadable(error, true));
+        this.end(undecodableResponse(error, true));
       }
     };
     call.onEnd = (status, fields) => {
       const message = "quorate: the connection was lost: etcd ended the stream";
-      this.end(endOfCall(status, fields) ?? new StoreError("CONNECTION_LOST", { message }));
+      this.end(errorOfCall(status, fields) ?? new StoreError("CONNECTION_LOST", { message }));
     };
     call.onAbort = (reason) =>
       this.end(new StoreError("CONNECTION_LOST", { message: `quorate: the connection was lost: ${reason}` }));
@@ -203,29 +204,29 @@ export class EtcdWatch implements WatchStream {
   }
 
   #receive(response: WireWatchResponse): WireWatchResponse | undefined {
-    if (response.events.length > 0 && response.header.revision >= this.#start) this.#start = 0;
+    if (response.events.length > 0 && response.header.revision >= this.#maxStartRevision) this.#maxStartRevision = 0;
     if (!response.created) return response;
     this.#isBusy = false;
     if (response.canceled) {
-      const refused = /^rpc error: code = \w+ desc = (.*)$/s.exec(response.cancelReason)?.[1];
-      if (refused === undefined) return response;
-      this.#refused(errorOf(GRPC.FAILED_PRECONDITION, refused));
+      const rejection = /^rpc error: code = \w+ desc = (.*)$/s.exec(response.cancelReason)?.[1];
+      if (rejection === undefined) return response;
+      this.#onCreateRejected(errorOf(GRPC.FAILED_PRECONDITION, rejection));
       return undefined;
     }
     void Promise.resolve().then(() => this.#next());
-    return this.#after === undefined ? response : { ...response, header: this.#after };
+    return this.#createdHeader === undefined ? response : { ...response, header: this.#createdHeader };
   }
 
   /**
    * If the auth token has expired, authenticates again. Then it ends the stream with `CONNECTION_LOST`, so that the
    * client reopens the watch.
    */
-  #refused(error: StoreError): void {
-    if (!isTokenOver(error)) {
+  #onCreateRejected(error: StoreError): void {
+    if (!isTokenExpired(error)) {
       this.end(error);
       return;
     }
-    this.#host.logIn().then(
+    this.#host.authenticate().then(
       () => this.end(new StoreError("CONNECTION_LOST", { cause: error })),
       (failure: unknown) => this.#failed(failure),
     );

@@ -1,18 +1,18 @@
 /** The clock of browsers, Deno, Bun and edge runtimes. */
-import { type Clock, steady, type Timer } from "../clock.ts";
+import { type Clock, fixedRateTimer, type Timer } from "../clock.ts";
 
 /**
  * Angular (zone.js) patches the global timers, and keeps the native ones under other names. It defers some work until
  * no timer is pending, and a client always has one. So the client uses the native timers.
  */
-function unwatched<T>(name: string, found: T): T {
+function unpatched<T>(name: string, found: T): T {
   return Reflect.get(globalThis, `__zone_symbol__${name}`) ?? found;
 }
-const setTimeout = unwatched("setTimeout", globalThis.setTimeout);
-const clearTimeout = unwatched("clearTimeout", globalThis.clearTimeout);
+const setTimeout = unpatched("setTimeout", globalThis.setTimeout);
+const clearTimeout = unpatched("clearTimeout", globalThis.clearTimeout);
 
 /** Browsers fire timers with a longer delay at once, so such a delay is split. */
-const LONGEST_MS = 2 ** 31 - 1;
+const MAX_TIMER_MS = 2 ** 31 - 1;
 /**
  * If the wall clock jumps ahead by more than this, the computer has probably slept: clock corrections are usually
  * smaller.
@@ -43,24 +43,24 @@ export class WebClock implements Clock {
 
   after(ms: number, callback: () => void): Timer {
     const due = this.now() + ms;
-    let isOver = false;
+    let isCancelled = false;
     let handle: ReturnType<typeof setTimeout>;
     const arm = (): void => {
       const left = due - this.now();
-      if (left > 0) handle = setTimeout(arm, Math.min(Math.ceil(left), LONGEST_MS));
-      else this.defer(() => !isOver && callback());
+      if (left > 0) handle = setTimeout(arm, Math.min(Math.ceil(left), MAX_TIMER_MS));
+      else this.defer(() => !isCancelled && callback());
     };
     arm();
     return {
       cancel: () => {
-        isOver = true;
+        isCancelled = true;
         clearTimeout(handle);
       },
     };
   }
 
   every(ms: number, callback: () => void): Timer {
-    return steady(this, Math.max(1, ms), callback);
+    return fixedRateTimer(this, Math.max(1, ms), callback);
   }
 
   defer(callback: () => void): void {

@@ -1,7 +1,7 @@
 /** Node.js implementations for `base/bytes.ts`, where they are faster or safer than plain JavaScript. */
 import { markAsUntransferable } from "node:worker_threads";
-import { EMPTY, encodeUtf8, longByteStringsBy } from "../../base/bytes.ts";
-import { keepSlabsBy } from "../../base/slab.ts";
+import { EMPTY, encodeUtf8, setByteStringConverter } from "../../base/bytes.ts";
+import { setSlabPinner } from "../../base/slab.ts";
 
 /** The function behind `toString("latin1")`. Node's types omit it. */
 type Latin1Slice = (this: Uint8Array, start: number, end: number) => string;
@@ -11,10 +11,10 @@ const { latin1Slice } = Buffer.prototype as Buffer & { readonly latin1Slice?: La
 export function useNodeBytes(): void {
   // Many arrays share one buffer, a slab. If an application transferred one of them to another thread, all of them
   // would be detached.
-  keepSlabsBy(markAsUntransferable);
+  setSlabPinner(markAsUntransferable);
   // The current slab was allocated before this call, so mark it here.
   markAsUntransferable(encodeUtf8("-").buffer);
   // All empty arrays share this buffer.
   markAsUntransferable(EMPTY.buffer);
-  if (latin1Slice !== undefined) longByteStringsBy((bytes) => latin1Slice.call(bytes, 0, bytes.length));
+  if (latin1Slice !== undefined) setByteStringConverter((bytes) => latin1Slice.call(bytes, 0, bytes.length));
 }

@@ -1,8 +1,8 @@
-import { type Clock, steady, type Timer } from "../clock.ts";
+import { type Clock, fixedRateTimer, type Timer } from "../clock.ts";
 import { clearImmediate, clearTimeout, now, setImmediate, setTimeout, wallNow } from "./real-time.ts";
 
 /** Node.js fires timers with a longer delay at once, so such a delay is split. */
-export const LONGEST_MS: number = 2 ** 31 - 1;
+export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 /** If a callback is later than this, sockets are read first. */
 const LATE_MS = 5;
 
@@ -23,9 +23,9 @@ export class NodeClock implements Clock {
     }
     const due = this.now() + ms;
     let handle: NodeJS.Timeout;
-    let afterArrivals: NodeJS.Immediate | undefined;
+    let afterIo: NodeJS.Immediate | undefined;
     const arm = (left: number): void => {
-      handle = setTimeout(fire, Math.min(Math.max(0, Math.ceil(left)), LONGEST_MS));
+      handle = setTimeout(fire, Math.min(Math.max(0, Math.ceil(left)), MAX_TIMER_MS));
     };
     const fire = (): void => {
       // Node's timers may fire up to a millisecond early.
@@ -34,19 +34,19 @@ export class NodeClock implements Clock {
       else if (left > -LATE_MS) callback();
       // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
       // arrived.
-      else afterArrivals = setImmediate(callback);
+      else afterIo = setImmediate(callback);
     };
     arm(ms);
     return {
       cancel: () => {
         clearTimeout(handle);
-        clearImmediate(afterArrivals);
+        clearImmediate(afterIo);
       },
     };
   }
 
   every(ms: number, callback: () => void): Timer {
-    return steady(this, Math.max(1, ms), callback);
+    return fixedRateTimer(this, Math.max(1, ms), callback);
   }
 
   defer(callback: () => void): void {

@@ -22,12 +22,12 @@ const tracer = {
 
 interface Observer {
   readonly tracer: typeof tracer;
-  tell(event: { readonly kind: string; readonly error?: unknown }): void;
+  notify(event: { readonly kind: string; readonly error?: unknown }): void;
 }
 
 export const diagnostics: Observer = {
   tracer,
-  tell(event) {
+  notify(event) {
     events.publish(event);
   },
 };
@@ -43,8 +43,8 @@ let hasWarned = false;
  */
 export const diagnosticsAndWarning: Observer = {
   tracer,
-  tell(event) {
-    diagnostics.tell(event);
+  notify(event) {
+    diagnostics.notify(event);
     if (event.kind === "connected") unreachedSince = undefined;
     if (hasWarned || !StoreError.is(event.error, "UNAVAILABLE")) return;
     unreachedSince ??= performance.now();

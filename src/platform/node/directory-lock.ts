@@ -59,7 +59,7 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
   const id = `${dev}:${ino}`;
   if (openHere.has(id)) {
     fs.closeSync(descriptor);
-    throw inUse(OWN);
+    throw inUse(OPEN_IN_THIS_PROCESS);
   }
   openHere.add(id);
   const isInPlace = (): boolean => {
@@ -82,7 +82,8 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
   };
   try {
     const holder = await holderOf(join(path, LOCK_FILE), owner);
-    if (holder !== undefined) throw inUse(holder === process.pid ? OWN : otherProcess(`process ${holder}`));
+    if (holder !== undefined)
+      throw inUse(holder === process.pid ? OPEN_IN_THIS_PROCESS : otherProcess(`process ${holder}`));
     held.push(await openLock(open, path, true));
     held.push(await openLock(open, join(path, "threads"), false));
     // The OS lock works without this file, so a full disk is no reason to fail.
@@ -94,7 +95,7 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
   }
 }
 
-const OWN =
+const OPEN_IN_THIS_PROCESS =
   "this process has it open already; use that member, or give another directory. " +
   "If a framework loads your code again after each edit, keep the member in `globalThis`";
 
@@ -111,11 +112,11 @@ async function openLock(open: OpenLock, path: string, multithreading: boolean): 
       return await open(path, { multithreading });
     } catch (error) {
       if (StoreError.is(error, "DATA_DIR_IN_USE")) {
-        throw inUse(multithreading ? otherProcess("another process") : OWN, error);
+        throw inUse(multithreading ? otherProcess("another process") : OPEN_IN_THIS_PROCESS, error);
       }
       // Windows reports a missing file in the user's language, so there any failure may be corruption.
-      const isDamaged = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "damaged");
-      if (!isDamaged || attempt === ATTEMPTS) throw error;
+      const isCorrupt = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "damaged");
+      if (!isCorrupt || attempt === ATTEMPTS) throw error;
       // A power loss may have corrupted this database. Recreate it, but keep the file that others may have locked.
       for (const name of await readdir(path)) {
         if (name !== LOCK_FILE) await rm(join(path, name), { recursive: true, force: true });

@@ -29,7 +29,7 @@ import { type Logger, silent } from "../log.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
-import { findTableDamage } from "./leveldb-tables.ts";
+import { findTableCorruption } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { setImmediate } from "./real-time.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
@@ -115,7 +115,7 @@ const ACCESS_ADVICE = isWindows
 function diskError(error: unknown, what: string, path: string): StoreError {
   if (StoreError.is(error)) return error;
   let text = "";
-  let damaged = false;
+  let isCorrupt = false;
   for (let cause: unknown = error; isError(cause); cause = cause.cause) {
     const code = (cause as NodeJS.ErrnoException).code;
     if (code === "LEVEL_LOCKED") {
@@ -125,7 +125,7 @@ function diskError(error: unknown, what: string, path: string): StoreError {
         details: { path },
       });
     }
-    if (code === "LEVEL_CORRUPTION") damaged = true;
+    if (code === "LEVEL_CORRUPTION") isCorrupt = true;
     text += `${code ?? ""} ${cause.message} `;
   }
   if (/EROFS|Read-only file system/i.test(text)) {
@@ -147,17 +147,17 @@ function diskError(error: unknown, what: string, path: string): StoreError {
   }
   const advice = /EACCES|EPERM|Permission denied|Access is denied/i.test(text) ? `. ${ACCESS_ADVICE}` : "";
   // A missing file is corruption too, because LevelDB's manifest names it.
-  if (/Corruption|No such file|does not exist|ENOENT|cannot find the (file|path)/.test(text)) damaged = true;
+  if (/Corruption|No such file|does not exist|ENOENT|cannot find the (file|path)/.test(text)) isCorrupt = true;
   return new StoreError("DISK_FAILED", {
     cause: error,
     outcome: "unknown",
     message: `quorate: ${what} ${path} failed: ${text.trim()}${advice}`,
-    details: { path, reason: damaged ? "damaged" : "failed" },
+    details: { path, reason: isCorrupt ? "damaged" : "failed" },
   });
 }
 
 /** Rethrows the errors of `run` as `diskError`s. */
-async function explained<T>(what: string, path: string, run: () => Promise<T>): Promise<T> {
+async function withDiskErrors<T>(what: string, path: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run();
   } catch (error) {
@@ -169,7 +169,7 @@ async function explained<T>(what: string, path: string, run: () => Promise<T>): 
  * If root has opened another user's directory, chowns the new files to that user. Otherwise the member could not
  * restart as that user.
  */
-async function giveBack(directory: string): Promise<void> {
+async function restoreOwnership(directory: string): Promise<void> {
   if (process.geteuid?.() !== 0) return;
   const { uid, gid } = await stat(directory);
   if (uid === 0) return;
@@ -180,13 +180,13 @@ async function giveBack(directory: string): Promise<void> {
 }
 
 /** Only the user that runs the member may read or list its data. */
-const OWN_DIRECTORY = 0o700;
-const OWN_FILE = 0o600;
-const OTHERS = 0o077;
-const FILES_AT_ONCE = 8;
+const PRIVATE_DIR_MODE = 0o700;
+const PRIVATE_FILE_MODE = 0o600;
+const GROUP_AND_OTHERS_MASK = 0o077;
+const STAT_CONCURRENCY = 8;
 
 /** Windows controls access with ACLs, not with modes. Node.js reports every file there as open to all users. */
-const isOpenToOthers = (mode: number): boolean => !isWindows && (mode & OTHERS) !== 0;
+const isOpenToOthers = (mode: number): boolean => !isWindows && (mode & GROUP_AND_OTHERS_MASK) !== 0;
 
 const removeTree = (path: string): Promise<void> => retryWhileInUse(() => rm(path, { recursive: true, force: true }));
 const move = (from: string, to: string): Promise<void> => retryWhileInUse(() => rename(from, to));
@@ -203,20 +203,20 @@ async function measure(directory: string): Promise<number> {
     // A subdirectory is a separate database.
     if (!found?.isFile()) return 0;
     // A file of another user stays as it is.
-    if (isOpenToOthers(found.mode)) await chmod(path, OWN_FILE).catch(() => {});
+    if (isOpenToOthers(found.mode)) await chmod(path, PRIVATE_FILE_MODE).catch(() => {});
     return found.size;
   };
   const names = await readdir(directory).catch(() => []);
   let total = 0;
   // A few at a time: the threads wake up less often, and a WAL write still waits only briefly.
-  for (let at = 0; at < names.length; at += FILES_AT_ONCE) {
-    for (const size of await Promise.all(names.slice(at, at + FILES_AT_ONCE).map(sizeOf))) total += size;
+  for (let at = 0; at < names.length; at += STAT_CONCURRENCY) {
+    for (const size of await Promise.all(names.slice(at, at + STAT_CONCURRENCY).map(sizeOf))) total += size;
   }
   return total;
 }
 
 async function keepPrivate(directory: string): Promise<void> {
-  await chmod(directory, OWN_DIRECTORY).catch(() => {});
+  await chmod(directory, PRIVATE_DIR_MODE).catch(() => {});
   await measure(directory);
 }
 
@@ -308,7 +308,7 @@ class NodeWriter implements DatabaseWriter {
     }
   }
 
-  turn(): Promise<void> {
+  yieldToEventLoop(): Promise<void> {
     return new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -410,18 +410,18 @@ class NodeDatabase implements Database {
   }
 
   storedBytes(gte: Uint8Array, lt: Uint8Array): Promise<number> {
-    return explained("reading", this.#path, () => this.#store.approximateSize(gte, lt));
+    return withDiskErrors("reading", this.#path, () => this.#store.approximateSize(gte, lt));
   }
 
   compact(gte: Uint8Array, lt: Uint8Array): Promise<void> {
-    return explained("compacting", this.#path, () => {
+    return withDiskErrors("compacting", this.#path, () => {
       this.#requireInPlace();
       return afterLongCalls(() => this.#store.compactRange(gte, lt));
     });
   }
 
   close(): Promise<void> {
-    return explained("closing", this.#path, async () => {
+    return withDiskErrors("closing", this.#path, async () => {
       await this.#store.close();
       await measure(this.#directory);
     });
@@ -507,7 +507,7 @@ export class NodeDisk implements Disk {
   #root: string;
   #lock: DirectoryLock | undefined;
   readonly #log: Logger;
-  #rootKnown = false;
+  #isRootChecked = false;
 
   /** Touches nothing on disk. The first write creates the directory. */
   constructor(root: string, log: Logger = silent) {
@@ -517,14 +517,14 @@ export class NodeDisk implements Disk {
   }
 
   lock(): Promise<DiskLock> {
-    return explained("locking", "the data directory", async () => {
+    return withDiskErrors("locking", "the data directory", async () => {
       // If LevelDB cannot be loaded, fail before anything is written.
       await loadLevel();
       if (!(await exists(join(this.#root, "wal")))) await requireMounted(this.#root);
       await this.#makeDirectories(this.#root);
       const lock = await lockDirectory(this.#root, async (directory, options) => {
         await this.#makeDirectories(directory);
-        const store = await explained("opening", LOCK, () =>
+        const store = await withDiskErrors("opening", LOCK, () =>
           openStore(directory, { ...options, createIfMissing: true }),
         );
         await keepPrivate(directory);
@@ -536,7 +536,7 @@ export class NodeDisk implements Disk {
         close: async () => {
           this.#lock = undefined;
           // Some file systems do not support ownership.
-          if (lock.isInPlace()) await giveBack(lock.directory).catch(() => {});
+          if (lock.isInPlace()) await restoreOwnership(lock.directory).catch(() => {});
           await lock.close();
         },
       };
@@ -547,8 +547,8 @@ export class NodeDisk implements Disk {
     path: string,
     options: { readonly create: boolean; readonly writeBufferBytes?: number; readonly isNew?: boolean },
   ): Promise<Database> {
-    return explained("opening", path, async () => {
-      const directory = this.#at(path);
+    return withDiskErrors("opening", path, async () => {
+      const directory = this.#fullPath(path);
       if (options.create) await this.#createDatabase(path, directory);
       // Check this first, because LevelDB would report a missing CURRENT file as corruption.
       if (!(await exists(join(directory, "CURRENT")))) {
@@ -558,10 +558,10 @@ export class NodeDisk implements Disk {
         });
       }
       if (!options.create && options.isNew !== true) {
-        const damage = await findTableDamage(directory);
-        if (damage !== undefined) {
+        const corruption = await findTableCorruption(directory);
+        if (corruption !== undefined) {
           throw new StoreError("DISK_FAILED", {
-            message: `quorate: ${path} is damaged: ${damage}`,
+            message: `quorate: ${path} is damaged: ${corruption}`,
             details: { path, reason: "damaged" },
           });
         }
@@ -572,21 +572,21 @@ export class NodeDisk implements Disk {
       try {
         await keepPrivate(directory);
         // The data directory itself may be shared on purpose.
-        if (path.includes("/")) await chmod(dirname(directory), OWN_DIRECTORY).catch(() => {});
+        if (path.includes("/")) await chmod(dirname(directory), PRIVATE_DIR_MODE).catch(() => {});
         await syncDirectory(directory);
         await syncDirectory(dirname(directory));
       } catch (error) {
         await store.close();
         throw error;
       }
-      await this.#lookAtRoot();
+      await this.#warnAboutRoot();
       return new NodeDatabase(store, path, directory, this.#requireInPlace);
     });
   }
 
   openLog(path: string): Promise<DatabaseLog | undefined> {
-    return explained("reading", path, async () => {
-      const directory = this.#at(path);
+    return withDiskErrors("reading", path, async () => {
+      const directory = this.#fullPath(path);
       const names = await readdir(directory);
       if (names.some((name) => name.endsWith(".ldb"))) return undefined;
       // As long as there is no table, the newest log file has all records.
@@ -598,9 +598,9 @@ export class NodeDisk implements Disk {
       const file = join(directory, log);
       const records = new LevelDbLog(file, (await stat(file)).size);
       try {
-        while (records.findSome()) await new Promise<void>((resolve) => setImmediate(resolve));
+        while (records.indexMore()) await new Promise<void>((resolve) => setImmediate(resolve));
       } finally {
-        records.rest();
+        records.closeFile();
       }
       return {
         bytes: records.bytes,
@@ -611,14 +611,14 @@ export class NodeDisk implements Disk {
             throw diskError(error, "reading", path);
           }
         },
-        rest: () => records.rest(),
+        closeFile: () => records.closeFile(),
       };
     });
   }
 
   openFile(path: string, options: { readonly create: boolean; readonly sizeBytes?: number }): Promise<DiskFile> {
-    return explained("opening", path, async () => {
-      const full = this.#at(path);
+    return withDiskErrors("opening", path, async () => {
+      const full = this.#fullPath(path);
       if (!options.create) {
         if (!(await exists(full))) {
           throw new StoreError("DISK_FAILED", {
@@ -626,7 +626,7 @@ export class NodeDisk implements Disk {
             details: { path, reason: "missing" },
           });
         }
-        await chmod(full, OWN_FILE).catch(() => {});
+        await chmod(full, PRIVATE_FILE_MODE).catch(() => {});
         return new NodeFile(await openDescriptor(full, constants.O_RDWR), path);
       }
       await this.#makeDirectories(dirname(full));
@@ -648,12 +648,12 @@ export class NodeDisk implements Disk {
   }
 
   exists(path: string): Promise<boolean> {
-    return explained("looking at", path, () => exists(this.#at(path)));
+    return withDiskErrors("looking at", path, () => exists(this.#fullPath(path)));
   }
 
   async list(path: string): Promise<readonly string[]> {
     try {
-      return (await readdir(this.#at(path))).filter((name) => path !== "" || name !== LOCK).sort();
+      return (await readdir(this.#fullPath(path))).filter((name) => path !== "" || name !== LOCK).sort();
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === "ENOENT") return [];
       throw diskError(error, "listing", path === "" ? "the data directory" : path);
@@ -661,13 +661,13 @@ export class NodeDisk implements Disk {
   }
 
   makeDirectory(path: string): Promise<void> {
-    return explained("creating", path, () => this.#makeDirectories(this.#at(path)));
+    return withDiskErrors("creating", path, () => this.#makeDirectories(this.#fullPath(path)));
   }
 
   /** Durable once it resolves. */
   remove(path: string): Promise<void> {
-    return explained("removing", path, async () => {
-      const full = this.#at(path);
+    return withDiskErrors("removing", path, async () => {
+      const full = this.#fullPath(path);
       if (!(await exists(full))) return;
       await removeTree(full);
       await syncDirectory(dirname(full));
@@ -675,14 +675,14 @@ export class NodeDisk implements Disk {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return explained("renaming", from, async () => {
-      await move(this.#at(from), this.#at(to));
-      await syncDirectory(dirname(this.#at(to)));
-      if (dirname(from) !== dirname(to)) await syncDirectory(dirname(this.#at(from)));
+    return withDiskErrors("renaming", from, async () => {
+      await move(this.#fullPath(from), this.#fullPath(to));
+      await syncDirectory(dirname(this.#fullPath(to)));
+      if (dirname(from) !== dirname(to)) await syncDirectory(dirname(this.#fullPath(from)));
     });
   }
 
-  #at(path: string): string {
+  #fullPath(path: string): string {
     this.#requireInPlace();
     return path === "" ? this.#root : join(this.#root, ...path.split("/"));
   }
@@ -699,9 +699,9 @@ export class NodeDisk implements Disk {
     });
   };
 
-  async #lookAtRoot(): Promise<void> {
-    if (this.#rootKnown) return;
-    this.#rootKnown = true;
+  async #warnAboutRoot(): Promise<void> {
+    if (this.#isRootChecked) return;
+    this.#isRootChecked = true;
     const mode = (await stat(this.#root).catch(() => undefined))?.mode ?? 0;
     if (isOpenToOthers(mode)) {
       // Only warn, like etcd: the directory may be shared on purpose.
@@ -735,7 +735,7 @@ export class NodeDisk implements Disk {
     await this.#makeDirectories(dirname(directory));
     const building = `${directory}.new`;
     await removeTree(building);
-    await mkdir(building, OWN_DIRECTORY);
+    await mkdir(building, PRIVATE_DIR_MODE);
     const store = await openStore(building, { createIfMissing: true });
     await store.close();
     // LevelDB does not sync all of these files, nor the directory.
@@ -753,7 +753,7 @@ export class NodeDisk implements Disk {
     if (full === this.#root) this.#requireInPlace();
     const parent = dirname(full);
     if (parent !== full) await this.#makeDirectories(parent);
-    await mkdir(full, OWN_DIRECTORY).catch((error: NodeJS.ErrnoException) => {
+    await mkdir(full, PRIVATE_DIR_MODE).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== "EEXIST") throw error;
     });
     await syncDirectory(parent);
@@ -762,6 +762,6 @@ export class NodeDisk implements Disk {
 
 function openDescriptor(path: string, flags: number): Promise<number> {
   return new Promise((resolve, reject) => {
-    open(path, flags, OWN_FILE, (error, fd) => (error ? reject(error) : resolve(fd)));
+    open(path, flags, PRIVATE_FILE_MODE, (error, fd) => (error ? reject(error) : resolve(fd)));
   });
 }

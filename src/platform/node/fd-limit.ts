@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import type { Logger } from "../log.ts";
 
 /** Most systems allow at least a thousand. */
-const FEW = 1_024;
+const LOW_LIMIT = 1_024;
 
 let limit: number | undefined;
 
@@ -56,13 +56,13 @@ export async function openDescriptors(): Promise<number> {
   return Math.max(0, open.length - 1);
 }
 
-/** Warns if the file descriptor limit is low. `kept` descriptors are reserved for the member itself. */
-export function reportFewDescriptors(log: Logger, kept: number): void {
-  const most = descriptorLimit();
-  if (most >= FEW) return;
-  const clients = Math.max(0, most - kept - readdirSync("/dev/fd").length);
+/** Warns if the file descriptor limit is low. `reserved` descriptors are reserved for the member itself. */
+export function warnOnLowFdLimit(log: Logger, reserved: number): void {
+  const maxFds = descriptorLimit();
+  if (maxFds >= LOW_LIMIT) return;
+  const clients = Math.max(0, maxFds - reserved - readdirSync("/dev/fd").length);
   log.warn(
-    { limit: most, clients },
-    `this process may have only ${most} files and sockets open: there is room for about ${clients} clients, and others are refused (raise it with "ulimit -n")`,
+    { limit: maxFds, clients },
+    `this process may have only ${maxFds} files and sockets open: there is room for about ${clients} clients, and others are refused (raise it with "ulimit -n")`,
   );
 }

@@ -9,7 +9,7 @@ import { isWindows, retryWhileInUse } from "./windows.ts";
 
 const READ_BYTES = 256 << 10;
 /** Only the owner may read the file, because a snapshot contains every key. */
-const OWNERS = 0o600;
+const PRIVATE_FILE_MODE = 0o600;
 
 /**
  * Fsyncs an open file. Do not call `sync` or `datasync` of a `FileHandle`: Yarn Plug'n'Play replaces
@@ -62,14 +62,14 @@ export function readText(file: string): string {
 }
 
 /** Throws `DISK_FAILED`. */
-export async function* readFilePieces(path: string): AsyncGenerator<Uint8Array, void, undefined> {
+export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array, void, undefined> {
   try {
     for await (const piece of createReadStream(path, { highWaterMark: READ_BYTES })) {
       const { buffer, byteOffset, byteLength } = piece as Buffer;
       yield new Uint8Array(buffer, byteOffset, byteLength);
     }
   } catch (error) {
-    throw named(error, "reading", path);
+    throw fileError(error, "reading", path);
   }
 }
 
@@ -78,7 +78,7 @@ export async function* readFilePieces(path: string): AsyncGenerator<Uint8Array, 
  * of these steps fails, an older file at `path` stays as it was. Throws `DISK_FAILED`, also if `path` is a device or a
  * pipe: the new file would replace `/dev/stdout` for the whole host.
  */
-export async function writeFileWhole(
+export async function writeFileAtomically(
   path: string,
   pieces: AsyncIterable<Uint8Array>,
   check: (part: string) => Promise<void>,
@@ -91,10 +91,10 @@ export async function writeFileWhole(
   }
   const part = `${path}.part`;
   try {
-    const file = await open(part, "w", OWNERS);
+    const file = await open(part, "w", PRIVATE_FILE_MODE);
     try {
       // If an earlier attempt left the file behind, it may have another mode.
-      await file.chmod(OWNERS);
+      await file.chmod(PRIVATE_FILE_MODE);
       for await (const piece of pieces) await file.writeFile(piece);
       await sync(file.fd);
     } finally {
@@ -104,12 +104,12 @@ export async function writeFileWhole(
     await retryWhileInUse(() => rename(part, path));
   } catch (error) {
     await rm(part, { force: true }).catch(() => {});
-    throw named(error, "writing", path);
+    throw fileError(error, "writing", path);
   }
   await syncDirectory(dirname(resolve(path)));
 }
 
-function named(error: unknown, what: string, path: string): unknown {
+function fileError(error: unknown, what: string, path: string): unknown {
   const { code, message } = error as NodeJS.ErrnoException;
   if (!isError(error) || StoreError.is(error) || code === undefined) return error;
   return new StoreError(code === "ENOSPC" || code === "EDQUOT" ? "DISK_FULL" : "DISK_FAILED", {

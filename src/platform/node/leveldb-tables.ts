@@ -11,28 +11,28 @@ import { crc32c } from "../../base/crc32.ts";
 import { setImmediate } from "./real-time.ts";
 
 const LOG_BLOCK_BYTES = 32_768;
-const LOG_HEAD_BYTES = 7;
-const PART = { whole: 1, first: 2, middle: 3, last: 4 } as const;
+const LOG_HEADER_BYTES = 7;
+const FRAGMENT = { whole: 1, first: 2, middle: 3, last: 4 } as const;
 const FOOTER_BYTES = 48;
 const MAGIC = 0xdb4775248b80fb57n;
 const MASK = 0xa282ead8;
 /** How many bytes to verify per event loop iteration. That takes about a millisecond. */
 const SLICE_BYTES = 1 << 20;
 
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const yieldToEventLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 /** The size of each table, by its number. */
 type Tables = ReadonlyMap<number, number>;
 
 /** Describes the first corruption found, if any. */
-export async function findTableDamage(directory: string): Promise<string | undefined> {
+export async function findTableCorruption(directory: string): Promise<string | undefined> {
   const manifest = await readManifest(directory);
   if (manifest === undefined) return undefined;
-  const damage = await damageOf(directory, tablesOf(manifest));
-  if (damage === undefined) return undefined;
+  const corruption = await corruptionOf(directory, tablesOf(manifest));
+  if (corruption === undefined) return undefined;
   // If the manifest has changed, another process uses the database and may have deleted the table.
   const again = await readManifest(directory);
-  return again?.equals(manifest) ? damage : undefined;
+  return again?.equals(manifest) ? corruption : undefined;
 }
 
 async function readManifest(directory: string): Promise<Buffer | undefined> {
@@ -61,16 +61,16 @@ function* logRecords(log: Uint8Array): Generator<Uint8Array> {
   for (let block = 0; block < log.length; block += LOG_BLOCK_BYTES) {
     const end = Math.min(block + LOG_BLOCK_BYTES, log.length);
     let at = block;
-    while (at + LOG_HEAD_BYTES <= end) {
+    while (at + LOG_HEADER_BYTES <= end) {
       const length = view.getUint16(at + 4, true);
       const type = log[at + 6]!;
-      const from = at + LOG_HEAD_BYTES;
+      const from = at + LOG_HEADER_BYTES;
       // Zeros pad the end of a block. An incomplete record ends the log.
       if ((type === 0 && length === 0) || from + length > end) break;
       if (!matches(log.subarray(at + 6, from + length), view.getUint32(at, true))) throw new RangeError("checksum");
-      if (type === PART.whole || type === PART.first) parts = [];
+      if (type === FRAGMENT.whole || type === FRAGMENT.first) parts = [];
       parts.push(log.subarray(from, from + length));
-      if (type === PART.whole || type === PART.last) yield Buffer.concat(parts);
+      if (type === FRAGMENT.whole || type === FRAGMENT.last) yield Buffer.concat(parts);
       at = from + length;
     }
   }
@@ -112,7 +112,7 @@ function applyEdit(edit: Uint8Array, tables: Map<number, number>): void {
   }
 }
 
-async function damageOf(directory: string, tables: Tables): Promise<string | undefined> {
+async function corruptionOf(directory: string, tables: Tables): Promise<string | undefined> {
   for (const [number, size] of tables) {
     const name = `${String(number).padStart(6, "0")}.ldb`;
     const bytes = await readFile(join(directory, name)).catch((error: NodeJS.ErrnoException) => {
@@ -121,14 +121,14 @@ async function damageOf(directory: string, tables: Tables): Promise<string | und
     });
     if (bytes === undefined) return `its table ${name} is missing`;
     if (bytes.length !== size) return `its table ${name} has ${bytes.length} bytes instead of ${size}`;
-    const damaged = await damagedBlock(bytes);
-    if (damaged !== undefined) return `its table ${name} is damaged at byte ${damaged}`;
+    const corruptAt = await firstCorruptBlock(bytes);
+    if (corruptAt !== undefined) return `its table ${name} is damaged at byte ${corruptAt}`;
   }
   return undefined;
 }
 
 /** The offset of the first block whose checksum does not match. */
-async function damagedBlock(table: Uint8Array): Promise<number | undefined> {
+async function firstCorruptBlock(table: Uint8Array): Promise<number | undefined> {
   const footer = table.length - FOOTER_BYTES;
   if (footer < 0) return 0;
   const view = new DataView(table.buffer, table.byteOffset, table.byteLength);
@@ -137,15 +137,15 @@ async function damagedBlock(table: Uint8Array): Promise<number | undefined> {
     const reader = new SliceReader(table.subarray(footer));
     const metaIndex = reader.handle();
     const index = reader.handle();
-    if (!isWhole(table, view, index)) return index.offset;
-    if (!isWhole(table, view, metaIndex)) return metaIndex.offset;
+    if (!isIntact(table, view, index)) return index.offset;
+    if (!isIntact(table, view, metaIndex)) return metaIndex.offset;
     let slice = 0;
     for (const block of [metaIndex, index].flatMap((one) => handlesIn(table, view, one))) {
-      if (!isWhole(table, view, block)) return block.offset;
+      if (!isIntact(table, view, block)) return block.offset;
       slice += block.size;
       if (slice < SLICE_BYTES) continue;
       slice = 0;
-      await turn();
+      await yieldToEventLoop();
     }
     return undefined;
   } catch (error) {
@@ -154,21 +154,21 @@ async function damagedBlock(table: Uint8Array): Promise<number | undefined> {
   }
 }
 
-interface Handle {
+interface BlockHandle {
   readonly offset: number;
   readonly size: number;
 }
 
-function isWhole(table: Uint8Array, view: DataView, { offset, size }: Handle): boolean {
+function isIntact(table: Uint8Array, view: DataView, { offset, size }: BlockHandle): boolean {
   const end = offset + size + 1;
   if (end + 4 > table.length) return false;
   return matches(table.subarray(offset, end), view.getUint32(end, true));
 }
 
-function handlesIn(table: Uint8Array, view: DataView, { offset, size }: Handle): Handle[] {
+function handlesIn(table: Uint8Array, view: DataView, { offset, size }: BlockHandle): BlockHandle[] {
   const restarts = view.getUint32(offset + size - 4, true);
   const reader = new SliceReader(table.subarray(offset, offset + size - 4 - 4 * restarts));
-  const found: Handle[] = [];
+  const found: BlockHandle[] = [];
   while (!reader.ended) {
     reader.number();
     const keyBytes = reader.number();
@@ -210,7 +210,7 @@ class SliceReader {
     throw new RangeError("not a number");
   }
 
-  handle(): Handle {
+  handle(): BlockHandle {
     return { offset: this.number(), size: this.number() };
   }
 

@@ -10,9 +10,9 @@ export async function requireMounted(directory: string): Promise<void> {
   const [table, mounted] = await Promise.all(
     ["/etc/fstab", "/proc/self/mountinfo"].map((file) => readFile(file, "utf8").catch(() => "")),
   );
-  const place = mounted === "" ? undefined : missingMount(directory, table!, mounted!);
-  if (place === undefined) return;
-  const message = `quorate: the data directory ${directory} belongs on the volume ${place} (/etc/fstab), which is not mounted. Mount it, and start the member again`;
+  const mountPoint = mounted === "" ? undefined : missingMount(directory, table!, mounted!);
+  if (mountPoint === undefined) return;
+  const message = `quorate: the data directory ${directory} belongs on the volume ${mountPoint} (/etc/fstab), which is not mounted. Mount it, and start the member again`;
   throw new StoreError("DISK_FAILED", { message, details: { reason: "failed" } });
 }
 
@@ -22,9 +22,9 @@ export function missingMount(directory: string, table: string, mounted: string):
     text.split("\n").map((line) => (line.trim().split(/\s+/)[at] ?? "").replaceAll("\\040", " "));
   const isMounted = new Set(column(mounted, 4));
   return column(table.replace(/^\s*#.*$/gm, ""), 1)
-    .filter((place) => place.startsWith("/") && place !== "/")
-    .map((place) => place.replace(/\/$/, ""))
-    .find((place) => `${directory}/`.startsWith(`${place}/`) && !isMounted.has(place));
+    .filter((mountPoint) => mountPoint.startsWith("/") && mountPoint !== "/")
+    .map((mountPoint) => mountPoint.replace(/\/$/, ""))
+    .find((mountPoint) => `${directory}/`.startsWith(`${mountPoint}/`) && !isMounted.has(mountPoint));
 }
 
 /**

@@ -10,24 +10,24 @@ export interface OwnCommand {
   /** What to type instead of `quorate`. */
   readonly word: string;
   /** The directory in which this works. `undefined`: any directory. */
-  readonly folder?: string;
+  readonly directory?: string;
 }
 
-let known: OwnCommand | undefined;
+let cached: OwnCommand | undefined;
 
 export function ownCommand(): OwnCommand {
-  if (known !== undefined) return known;
-  const folder = projectFolder();
-  if (folder === undefined) known = { word: "quorate" };
-  else if (isClone(folder)) known = { word: "node quorate", folder };
+  if (cached !== undefined) return cached;
+  const directory = projectDir();
+  if (directory === undefined) cached = { word: "quorate" };
+  else if (isClone(directory)) cached = { word: "node quorate", directory };
   // Yarn Plug'n'Play has no `node_modules`, so `npx` does not work.
-  else known = { word: process.versions.pnp === undefined ? "npx quorate" : "yarn quorate", folder };
-  return known;
+  else cached = { word: process.versions.pnp === undefined ? "npx quorate" : "yarn quorate", directory };
+  return cached;
 }
 
 /** Rewrites `command`, which begins with `quorate`, so that it runs from any directory. */
-export function typedAnywhere(command: string): string {
-  const { word, folder } = ownCommand();
+export function runnableAnywhere(command: string): string {
+  const { word, directory: folder } = ownCommand();
   if (folder === undefined) return command;
   const isStart = command === "quorate cluster" && isClone(folder);
   const typed = isStart ? "npm start" : command.replace(/^quorate\b/, word);
@@ -44,13 +44,13 @@ export function quoted(path: string): string {
   return /^[\w./:@%+=,-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }
 
-function projectFolder(): string | undefined {
+function projectDir(): string | undefined {
   const { npm_command: isNpm, PATH = "" } = process.env;
   // npm has started this process, so `npx` finds the command from here too.
   if (isNpm !== undefined) return process.cwd();
   const name = isWindows ? "quorate.cmd" : "quorate";
-  const folders = PATH.split(delimiter).filter((dir) => !dir.includes("node_modules"));
-  if (folders.some((dir) => existsSync(join(dir, name)))) return undefined;
+  const directories = PATH.split(delimiter).filter((dir) => !dir.includes("node_modules"));
+  if (directories.some((dir) => existsSync(join(dir, name)))) return undefined;
   // The entry script is a file of the project, or of a package in its `node_modules`.
   let [dir] = resolve(process.argv[1] ?? "").split(/[\\/]node_modules[\\/]/) as [string];
   while (!isClone(dir) && !existsSync(join(dir, "node_modules/.bin/quorate"))) {

@@ -6,7 +6,7 @@
 import { createRequire as requireFrom } from "node:module";
 import { Worker } from "node:worker_threads";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
-import { PASSWORDS_WAITING_MAX, type Passwords } from "../passwords.ts";
+import { MAX_PENDING_HASHES, type Passwords } from "../passwords.ts";
 import { clearTimeout, setTimeout } from "./real-time.ts";
 
 /** etcd's default. A hash takes about 50 ms. */
@@ -14,7 +14,7 @@ const COST = 10;
 const IDLE_MS = 10_000;
 
 /** The worker's source code. It is a string, so that it also runs from a bundle. */
-const PROGRAM = `
+const WORKER_SOURCE = `
 const { parentPort, workerData } = require("node:worker_threads");
 const { compareSync, hashSync } = require(workerData.bcrypt);
 const fits = (password, hash) => {
@@ -44,7 +44,7 @@ let idle: NodeJS.Timeout | undefined;
 
 function run(given: Pick<Task, "password" | "hash" | "cost">): Promise<string | boolean> {
   return new Promise((resolve, reject) => {
-    if (waiting.length >= PASSWORDS_WAITING_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    if (waiting.length >= MAX_PENDING_HASHES) throw new StoreError("TOO_MANY_REQUESTS");
     waiting.push({ ...given, resolve, reject });
     next();
   });
@@ -55,11 +55,11 @@ function next(): void {
   clearTimeout(idle);
   current = waiting.shift();
   if (current === undefined) {
-    idle = setTimeout(end, IDLE_MS).unref();
+    idle = setTimeout(stopWorker, IDLE_MS).unref();
     return;
   }
   try {
-    worker ??= begin();
+    worker ??= startWorker();
   } catch (error) {
     settle((task) => task.reject(error as Error));
     return;
@@ -68,7 +68,7 @@ function next(): void {
   worker.postMessage({ password, hash, cost });
 }
 
-function begin(): Worker {
+function startWorker(): Worker {
   let bcrypt: string;
   try {
     bcrypt = requireFrom(import.meta.url).resolve("bcryptjs");
@@ -77,15 +77,15 @@ function begin(): Worker {
       'passwords need the package "bcryptjs", which cannot be loaded (in a bundle: install it beside the bundle)';
     throw badConfig(`${what}: ${messageOf(cause)}`, cause);
   }
-  const begun = new Worker(PROGRAM, { eval: true, workerData: { bcrypt } });
+  const started = new Worker(WORKER_SOURCE, { eval: true, workerData: { bcrypt } });
   // Open members keep the process alive. The worker must not.
-  begun.unref();
-  begun.on("message", (result: string | boolean) => settle((task) => task.resolve(result)));
-  begun.on("error", (error) => {
+  started.unref();
+  started.on("message", (result: string | boolean) => settle((task) => task.resolve(result)));
+  started.on("error", (error) => {
     worker = undefined;
     settle((task) => task.reject(error));
   });
-  return begun;
+  return started;
 }
 
 function settle(how: (task: Task) => void): void {
@@ -95,7 +95,7 @@ function settle(how: (task: Task) => void): void {
   next();
 }
 
-function end(): void {
+function stopWorker(): void {
   void worker?.terminate();
   worker = undefined;
 }
@@ -103,8 +103,8 @@ function end(): void {
 export function bcryptPasswords(cost: number = COST): Passwords {
   return {
     hash: async (password) => (await run({ password, cost })) as string,
-    fits: async (password, hash) => (await run({ password, hash })) as boolean,
-    get waiting() {
+    verify: async (password, hash) => (await run({ password, hash })) as boolean,
+    get pending() {
       return waiting.length;
     },
   };

@@ -2,16 +2,16 @@
 import { readFile } from "node:fs/promises";
 import { promisify } from "node:util";
 import { brotliDecompress, gzip } from "node:zlib";
-import type { PageFile } from "../world.ts";
+import type { UiFile } from "../world.ts";
 
 /** Paths of the web UI's file, relative to this module: the first two are for the build, the last for the source. */
-const PLACES = ["../page.json", "../../page.json", "../../../dist/page.json"];
+const CANDIDATE_PATHS = ["../page.json", "../../page.json", "../../../dist/page.json"];
 
 /** Undefined if the file is missing, as in a bundled application. */
-export async function loadPage(): Promise<PageFile | undefined> {
-  for (const place of PLACES) {
+export async function loadUi(): Promise<UiFile | undefined> {
+  for (const path of CANDIDATE_PATHS) {
     try {
-      const file = JSON.parse(await readFile(new URL(place, import.meta.url), "utf8"));
+      const file = JSON.parse(await readFile(new URL(path, import.meta.url), "utf8"));
       const html = await promisify(brotliDecompress)(Buffer.from(file.html, "base64"));
       return { html, gzip: await promisify(gzip)(html, { level: 9 }), policy: file.policy };
     } catch {}

@@ -6,10 +6,10 @@ import { useNodeBytes } from "./bytes.ts";
 import { nodeChecksum } from "./checksum.ts";
 import { NodeClock } from "./clock.ts";
 import { NodeDisk } from "./disk.ts";
-import { typedAnywhere } from "./own-command.ts";
+import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { NodeRandom } from "./random.ts";
-import { loadPage } from "./ui-assets.ts";
+import { loadUi } from "./ui-assets.ts";
 
 export interface NodeWorldOptions {
   /** The data directory. It is created with its first file. */
@@ -27,9 +27,9 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     hmac: (key, data) => new Uint8Array(createHmac("sha256", key).update(data).digest()),
     passwords: bcryptPasswords(),
     log: log ?? silent,
-    ownCommand: typedAnywhere("quorate"),
+    ownCommand: runnableAnywhere("quorate"),
     memoryBytes: memoryBytes(),
-    loadPage,
+    loadUi,
   };
 }
 

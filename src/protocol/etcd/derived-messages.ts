@@ -21,8 +21,8 @@ import {
   optional,
   type ProtobufField,
   revision,
-  small,
   text,
+  uint32,
   url,
 } from "./fields.ts";
 import {
@@ -32,29 +32,29 @@ import {
   type Layout,
   MessageLayout,
   type NumberedField,
+  optionalNested,
   type ProtobufFieldsOf,
   part,
-  partOf,
   reshaped,
 } from "./message.ts";
 import { LENGTH, type ProtobufWriter, tagOf, VARINT } from "./protobuf.ts";
 
 /** Within a transaction, the header of a result has only the revision. For a nested transaction it is empty. */
-const stamp = boxed(3, "revision", revision);
-const noStamp = boxed<Revision>(3, "revision", { ...revision, isAbsent: () => true });
+const revisionHeader = boxed(3, "revision", revision);
+const emptyHeader = boxed<Revision>(3, "revision", { ...revision, isAbsent: () => true });
 
 const SCALARS: Readonly<Record<string, ProtobufField<never>>> = {
-  ...{ bytes, text, url, boolean, int64: integer, uint64: count, uint32: small, id: member, lease },
-  ...{ leaseStatus: boxed<LeaseId>(1, "ID", lease), header: stamp, noHeader: noStamp },
+  ...{ bytes, text, url, boolean, int64: integer, uint64: count, uint32: uint32, id: member, lease },
+  ...{ leaseStatus: boxed<LeaseId>(1, "ID", lease), header: revisionHeader, noHeader: emptyHeader },
 } as unknown as Readonly<Record<string, ProtobufField<never>>>;
 
-const parts = new Map<FieldRows, Layout<never>>();
+const layouts = new Map<FieldRows, Layout<never>>();
 
-function partFor(rows: FieldRows): Layout<never> {
+function layoutFor(rows: FieldRows): Layout<never> {
   const known =
-    parts.get(rows) ??
+    layouts.get(rows) ??
     (new MessageLayout<object>(entriesOf<object>(rows as FieldsOf<object>)) as unknown as Layout<never>);
-  parts.set(rows, known);
+  layouts.set(rows, known);
   return known;
 }
 
@@ -83,14 +83,14 @@ function fieldFor({ form, isOptional }: Field<never>): ProtobufField<never> {
   let field: ProtobufField<never>;
   if (typeof form === "string") field = SCALARS[form]!;
   else if ("words" in form) {
-    const { words, refusal } = form;
+    const { words, errorCode: refusal } = form;
     field = oneOf(words, refusal && (() => new StoreError(refusal))) as ProtobufField<never>;
   } else if ("listOf" in form) field = listOf(fieldFor(form.listOf)) as ProtobufField<never>;
-  else if ("choice" in form) return partOf(operation(form.choice, form.kinds));
+  else if ("choice" in form) return optionalNested(operation(form.choice, form.kinds));
   else {
-    const message = partFor(form.rows);
+    const message = layoutFor(form.rows);
     return isOptional || !(message instanceof MessageLayout)
-      ? partOf(message)
+      ? optionalNested(message)
       : (part(message) as unknown as ProtobufField<never>);
   }
   return isOptional ? (optional(field) as ProtobufField<never>) : field;
@@ -136,15 +136,17 @@ export const KEY_VALUE: MessageLayout<KeyValue> = new MessageLayout<KeyValue>(
   undefined,
   writeKeyValue,
 );
-parts.set(keyValueRows, KEY_VALUE as unknown as Layout<never>);
+layouts.set(keyValueRows, KEY_VALUE as unknown as Layout<never>);
 export const keyValue: ProtobufField<KeyValue> = part(KEY_VALUE);
-export const optionalKeyValue: ProtobufField<KeyValue | undefined> = partOf(KEY_VALUE as Layout<KeyValue | undefined>);
+export const optionalKeyValue: ProtobufField<KeyValue | undefined> = optionalNested(
+  KEY_VALUE as Layout<KeyValue | undefined>,
+);
 
 const compareRows = rowsIn(compare as unknown as Field<never>);
 const ANY_COMPARE = new MessageLayout<AnyCompare>(entriesOf(compareRows as unknown as FieldsOf<AnyCompare>));
 const COMPARE = reshaped<AnyCompare, Compare>(ANY_COMPARE, narrowed, (compare) => compare);
-parts.set(compareRows, COMPARE as Layout<never>);
+layouts.set(compareRows, COMPARE as Layout<never>);
 
-export const MEMBER: MessageLayout<Member> = partFor(
+export const MEMBER: MessageLayout<Member> = layoutFor(
   rowsIn(memberInfo as unknown as Field<never>),
 ) as unknown as MessageLayout<Member>;

@@ -56,20 +56,20 @@ function scalar<T>({ absent, wire, write, read, toJson, fromJson, isAbsent }: Sc
 const U64_MAX = 0xffff_ffff_ffff_ffffn;
 
 /** Loses no precision, because `parseJson` returns long numbers as strings. */
-function wholeOf(json: Json): bigint {
+function bigintOf(json: Json): bigint {
   if (typeof json === "number" && Number.isInteger(json)) return BigInt(json);
   if (typeof json === "string" && /^-?\d{1,20}$/.test(json)) return BigInt(json);
   throw new RangeError("not an integer");
 }
 
 function signedOf(json: Json): bigint {
-  const value = wholeOf(json);
+  const value = bigintOf(json);
   if (BigInt.asIntN(64, value) !== value) throw new RangeError("beyond 64 bits");
   return value;
 }
 
 function unsignedOf(json: Json): bigint {
-  const value = wholeOf(json);
+  const value = bigintOf(json);
   if (value < 0n || value > U64_MAX) throw new RangeError("beyond 64 bits");
   return value;
 }
@@ -99,7 +99,7 @@ export const count: ProtobufField<number> = scalar({
 });
 
 /** uint32. */
-export const small: ProtobufField<number> = scalar({
+export const uint32: ProtobufField<number> = scalar({
   ...number,
   read: (from) => from.uint32(),
   toJson: (value) => value,
@@ -169,11 +169,11 @@ function textOf(json: Json): string {
 
 /**
  * An enum: quorate's names with etcd's numbers. JSON has the names in upper case. If no name has the number 0, a 0
- * decodes to `undefined`. Any other unknown value throws the error that `refuse` returns.
+ * decodes to `undefined`. Any other unknown value throws the error that `makeError` returns.
  */
 export function oneOf<W extends string>(
   numbers: Readonly<Record<W, number>>,
-  refuse: () => Error = () => new RangeError("unknown word"),
+  makeError: () => Error = () => new RangeError("unknown word"),
 ): ProtobufField<W> {
   const words: (W | undefined)[] = [undefined];
   const names = ["NONE"];
@@ -183,7 +183,7 @@ export function oneOf<W extends string>(
   }
   const wordOf = (number: number): W => {
     const word = words[number];
-    if (word === undefined && number !== 0) throw refuse();
+    if (word === undefined && number !== 0) throw makeError();
     return word as W;
   };
   return scalar({

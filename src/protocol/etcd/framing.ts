@@ -3,18 +3,18 @@ import { concatBytes, copyBytes, EMPTY, encodeUtf8, put32 } from "../../base/byt
 import { GRPC, GrpcError } from "./status.ts";
 
 /** The prefix of each message: 1 byte for the compression flag, 4 bytes for the length. */
-export const FRONT_BYTES = 5;
+export const FRAME_PREFIX_BYTES = 5;
 
-/** Fills in the message's prefix. The caller has reserved the first `FRONT_BYTES` for it. */
+/** Fills in the message's prefix. The caller has reserved the first `FRAME_PREFIX_BYTES` for it. */
 export function framed(message: Uint8Array): Uint8Array {
   message[0] = 0;
-  put32(message, 1, message.length - FRONT_BYTES);
+  put32(message, 1, message.length - FRAME_PREFIX_BYTES);
   return message;
 }
 
 /** Returns the prefix for a message of this length, which is then sent in chunks. */
-export function frontOf(length: number): Uint8Array {
-  const front = new Uint8Array(FRONT_BYTES);
+export function framePrefix(length: number): Uint8Array {
+  const front = new Uint8Array(FRAME_PREFIX_BYTES);
   put32(front, 1, length);
   return front;
 }
@@ -25,14 +25,14 @@ export interface BufferAccount {
 }
 
 /** The memory overhead of one chunk (measured). */
-const PART_OVERHEAD = 112;
+const CHUNK_OVERHEAD = 112;
 /** `push` joins the chunks only if there are more than this. */
-const PARTS_MIN = 1_024;
+const MIN_CHUNKS_TO_JOIN = 1_024;
 
 /** The bytes of an incomplete message, which arrive in chunks of any size. */
 export class PartialMessage {
   readonly #account: BufferAccount | undefined;
-  #parts: Uint8Array[] = [];
+  #chunks: Uint8Array[] = [];
   length: number = 0;
 
   constructor(account?: BufferAccount) {
@@ -40,35 +40,35 @@ export class PartialMessage {
   }
 
   /** Keeps a copy. Joins the earlier chunks if their overhead exceeds their bytes. */
-  push(part: Uint8Array): void {
-    const { length } = this.#parts;
-    if (length > PARTS_MIN && length * PART_OVERHEAD > this.length) this.join();
+  push(chunk: Uint8Array): void {
+    const { length } = this.#chunks;
+    if (length > MIN_CHUNKS_TO_JOIN && length * CHUNK_OVERHEAD > this.length) this.join();
     // Not `copyBytes`: each chunk could keep a whole slab in memory.
-    this.#parts.push(new Uint8Array(part));
-    this.length += part.length;
-    this.#account?.buffer(part.length + PART_OVERHEAD);
+    this.#chunks.push(new Uint8Array(chunk));
+    this.length += chunk.length;
+    this.#account?.buffer(chunk.length + CHUNK_OVERHEAD);
   }
 
   /** All bytes so far, in one array. */
   join(): Uint8Array {
-    if (this.#parts.length !== 1) {
-      this.#account?.buffer((1 - this.#parts.length) * PART_OVERHEAD);
-      this.#parts = [concatBytes(this.#parts)];
+    if (this.#chunks.length !== 1) {
+      this.#account?.buffer((1 - this.#chunks.length) * CHUNK_OVERHEAD);
+      this.#chunks = [concatBytes(this.#chunks)];
     }
-    return this.#parts[0]!;
+    return this.#chunks[0]!;
   }
 
   drop(): void {
-    if (this.#parts.length === 0) return;
-    this.#account?.buffer(-this.length - this.#parts.length * PART_OVERHEAD);
-    this.#parts = [];
+    if (this.#chunks.length === 0) return;
+    this.#account?.buffer(-this.length - this.#chunks.length * CHUNK_OVERHEAD);
+    this.#chunks = [];
     this.length = 0;
   }
 
-  /** The first bytes: at least `FRONT_BYTES`, if that many have arrived. */
+  /** The first bytes: at least `FRAME_PREFIX_BYTES`, if that many have arrived. */
   get front(): Uint8Array {
-    const [first = EMPTY] = this.#parts;
-    return first.length < FRONT_BYTES ? this.join() : first;
+    const [first = EMPTY] = this.#chunks;
+    return first.length < FRAME_PREFIX_BYTES ? this.join() : first;
   }
 }
 
@@ -77,20 +77,20 @@ export class PartialMessage {
  * declares.
  */
 export class MessageDeframer {
-  readonly #most: number;
+  readonly #maxBytes: number;
   readonly #incoming: PartialMessage;
 
   readonly #checkLength: ((length: number) => void) | undefined;
 
-  /** `most`: the limit for one message, in bytes. `checkLength` may throw to reject a message before it has arrived. */
-  constructor(most: number, account?: BufferAccount, checkLength?: (length: number) => void) {
-    this.#most = most;
+  /** `maxBytes`: the limit for one message, in bytes. `checkLength` may throw to reject a message before it has arrived. */
+  constructor(maxBytes: number, account?: BufferAccount, checkLength?: (length: number) => void) {
+    this.#maxBytes = maxBytes;
     this.#incoming = new PartialMessage(account);
     this.#checkLength = checkLength;
   }
 
   /** How many bytes of an incomplete message have arrived. */
-  get waiting(): number {
+  get bufferedBytes(): number {
     return this.#incoming.length;
   }
 
@@ -99,19 +99,19 @@ export class MessageDeframer {
   }
 
   /** Calls `onMessage` with a copy of each complete message. Throws `GrpcError` if one is compressed or too long. */
-  push(part: Uint8Array, onMessage: (message: Uint8Array) => void): void {
+  push(chunk: Uint8Array, onMessage: (message: Uint8Array) => void): void {
     const incoming = this.#incoming;
-    let bytes = part;
+    let bytes = chunk;
     if (incoming.length > 0) {
-      incoming.push(part);
-      if (incoming.length < FRONT_BYTES || incoming.length < this.#lengthAt(incoming.front, 0)) return;
+      incoming.push(chunk);
+      if (incoming.length < FRAME_PREFIX_BYTES || incoming.length < this.#lengthAt(incoming.front, 0)) return;
       bytes = incoming.join();
     }
     let at = 0;
-    while (bytes.length - at >= FRONT_BYTES) {
+    while (bytes.length - at >= FRAME_PREFIX_BYTES) {
       const end = at + this.#lengthAt(bytes, at);
       if (end > bytes.length) break;
-      onMessage(copyBytes(bytes, at + FRONT_BYTES, end));
+      onMessage(copyBytes(bytes, at + FRAME_PREFIX_BYTES, end));
       at = end;
     }
     incoming.drop();
@@ -121,12 +121,12 @@ export class MessageDeframer {
   #lengthAt(bytes: Uint8Array, at: number): number {
     if (bytes[at] !== 0) throw new GrpcError(GRPC.UNIMPLEMENTED, "grpc: compressed messages are not supported");
     const length = bytes[at + 1]! * 0x100_0000 + ((bytes[at + 2]! << 16) | (bytes[at + 3]! << 8) | bytes[at + 4]!);
-    if (length > this.#most) {
-      const text = `grpc: received message larger than max (${length} vs. ${this.#most})`;
+    if (length > this.#maxBytes) {
+      const text = `grpc: received message larger than max (${length} vs. ${this.#maxBytes})`;
       throw new GrpcError(GRPC.RESOURCE_EXHAUSTED, text);
     }
     this.#checkLength?.(length);
-    return FRONT_BYTES + length;
+    return FRAME_PREFIX_BYTES + length;
   }
 }
 
@@ -150,15 +150,15 @@ export function percentDecoded(text: string): string {
 }
 
 /** The longest delay of a timer: 24 days. */
-export const LONGEST_MS: number = 2 ** 31 - 1;
+export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 /** A client usually cancels its own call at the timeout. If it does not, the member fails the call this much later. */
 const GRACE_MS = 100;
 
 /** Parses the `grpc-timeout` header into milliseconds. Throws `GrpcError`. */
 export function timeoutOf(header: string | undefined): number {
-  if (header === undefined) return LONGEST_MS;
+  if (header === undefined) return MAX_TIMER_MS;
   const found = /^(\d{1,8})([HMSmun])$/.exec(header);
   if (found === null) throw new GrpcError(GRPC.INTERNAL, "malformed grpc-timeout");
-  return Math.min(LONGEST_MS, Number(found[1]) * UNITS[found[2]!]! + GRACE_MS);
+  return Math.min(MAX_TIMER_MS, Number(found[1]) * UNITS[found[2]!]! + GRACE_MS);
 }

@@ -10,12 +10,12 @@ export interface JsonObject {
  * Finds integers that a double may round, so that they can be quoted. It also matches strings, to skip the numbers in
  * them. An unterminated string matches too. Otherwise the search would restart at each quote in it.
  */
-const TEXT_OR_LONG_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?$)|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/gs;
+const STRING_OR_LONG_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?$)|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/gs;
 
 /** Throws `SyntaxError`. */
 export function parseJson(bytes: Uint8Array): Json {
   const text = decodeUtf8(bytes);
-  return JSON.parse(text.replace(TEXT_OR_LONG_NUMBER, (found) => (found.startsWith('"') ? found : `"${found}"`)));
+  return JSON.parse(text.replace(STRING_OR_LONG_NUMBER, (found) => (found.startsWith('"') ? found : `"${found}"`)));
 }
 
 export function toBase64(bytes: Uint8Array): string {
@@ -38,9 +38,9 @@ const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 
 /** Finds the end of each JSON object in a stream of chunks. */
-export class ObjectEnds {
+export class JsonObjectSplitter {
   #depth = 0;
-  #inText = false;
+  #inString = false;
   #escaped = false;
 
   /** The index after the first object that ends at or after `from`; -1 if none does. */
@@ -48,10 +48,10 @@ export class ObjectEnds {
     for (let at = from; at < bytes.length; at++) {
       const byte = bytes[at]!;
       if (this.#escaped) this.#escaped = false;
-      else if (this.#inText) {
-        if (byte === QUOTE) this.#inText = false;
+      else if (this.#inString) {
+        if (byte === QUOTE) this.#inString = false;
         else if (byte === BACKSLASH) this.#escaped = true;
-      } else if (byte === QUOTE) this.#inText = true;
+      } else if (byte === QUOTE) this.#inString = true;
       else if (OPEN.includes(byte)) this.#depth += 1;
       else if (CLOSE.includes(byte)) {
         this.#depth -= 1;

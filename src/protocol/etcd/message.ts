@@ -23,8 +23,8 @@ interface FieldDescriptor {
 type Properties = Record<string, unknown>;
 
 export interface Codec<T> {
-  /** Encodes the message as protobuf, with `front` bytes reserved before it. */
-  encode(value: T, front?: number): Uint8Array;
+  /** Encodes the message as protobuf, with `prefixBytes` bytes reserved before it. */
+  encode(value: T, prefixBytes?: number): Uint8Array;
   /** The result contains views of `bytes`. Throws `INVALID_REQUEST`, or etcd's error for an invalid value. */
   decode(bytes: Uint8Array): T;
   toJson(value: T): JsonObject;
@@ -33,37 +33,37 @@ export interface Codec<T> {
 }
 
 export class MessageLayout<T extends object> implements Layout<T> {
-  readonly #blank: Properties = {};
+  readonly #defaults: Properties = {};
   /** Sorted by field number, ascending. */
-  readonly #places: readonly FieldDescriptor[];
+  readonly #fields: readonly FieldDescriptor[];
   readonly #byNumber: (FieldDescriptor | undefined)[] = [];
   readonly #byName = new Map<string, FieldDescriptor>();
-  readonly #byHand: ((to: ProtobufWriter, value: T) => void) | undefined;
+  readonly #fastWrite: ((to: ProtobufWriter, value: T) => void) | undefined;
 
-  /** `byHand` is a fast path for the most frequent messages. It writes the same bytes as the table. */
-  constructor(fields: ProtobufFieldsOf<T>, kind?: string, byHand?: (to: ProtobufWriter, value: T) => void) {
-    this.#byHand = byHand;
-    if (kind !== undefined) this.#blank.kind = kind;
+  /** `fastWrite` is a fast path for the most frequent messages. It writes the same bytes as the table. */
+  constructor(fields: ProtobufFieldsOf<T>, kind?: string, fastWrite?: (to: ProtobufWriter, value: T) => void) {
+    this.#fastWrite = fastWrite;
+    if (kind !== undefined) this.#defaults.kind = kind;
     const entries = Object.entries(fields as Record<string, NumberedField<unknown>>);
-    const places = entries.map(([property, [number, field, name = snake(property)]]) => {
-      const place = { number, property, name, field };
-      this.#blank[property] = field.absent;
-      if (number === 0) return place;
-      this.#byNumber[number] = place;
-      this.#byName.set(name, place);
-      this.#byName.set(camel(name), place);
-      return place;
+    const descriptors = entries.map(([property, [number, field, name = snake(property)]]) => {
+      const descriptor = { number, property, name, field };
+      this.#defaults[property] = field.absent;
+      if (number === 0) return descriptor;
+      this.#byNumber[number] = descriptor;
+      this.#byName.set(name, descriptor);
+      this.#byName.set(camel(name), descriptor);
+      return descriptor;
     });
-    this.#places = places.filter(({ number }) => number > 0).sort((a, b) => a.number - b.number);
+    this.#fields = descriptors.filter(({ number }) => number > 0).sort((a, b) => a.number - b.number);
   }
 
   /** Omits the fields with a number below `first`. */
   write(to: ProtobufWriter, value: T, first: number = 1): void {
-    if (this.#byHand !== undefined) {
-      this.#byHand(to, value);
+    if (this.#fastWrite !== undefined) {
+      this.#fastWrite(to, value);
       return;
     }
-    for (const { number, property, field } of this.#places) {
+    for (const { number, property, field } of this.#fields) {
       if (number < first) continue;
       const part = (value as Properties)[property];
       if (!field.isAbsent(part)) field.write(to, number, part);
@@ -71,19 +71,19 @@ export class MessageLayout<T extends object> implements Layout<T> {
   }
 
   read(from: ProtobufReader): T {
-    const value = { ...this.#blank };
+    const value = { ...this.#defaults };
     while (!from.isAtEnd) {
       const tag = from.tag();
-      const place = this.#byNumber[tag >>> 3];
-      if (place === undefined) from.skipField(tag);
-      else value[place.property] = place.field.read(from, tag & 7, value[place.property]);
+      const descriptor = this.#byNumber[tag >>> 3];
+      if (descriptor === undefined) from.skipField(tag);
+      else value[descriptor.property] = descriptor.field.read(from, tag & 7, value[descriptor.property]);
     }
     return value as T;
   }
 
   toJson(value: T): JsonObject {
     const json: Record<string, Json> = {};
-    for (const { property, name, field } of this.#places) {
+    for (const { property, name, field } of this.#fields) {
       const part = (value as Properties)[property];
       if (!field.isAbsent(part)) json[name] = field.toJson(part);
     }
@@ -91,12 +91,12 @@ export class MessageLayout<T extends object> implements Layout<T> {
   }
 
   readJson(json: Json): T {
-    const value = { ...this.#blank };
+    const value = { ...this.#defaults };
     for (const [name, part] of Object.entries(objectOf(json))) {
-      const place = this.#byName.get(name);
-      if (place === undefined) continue;
+      const descriptor = this.#byName.get(name);
+      if (descriptor === undefined) continue;
       try {
-        value[place.property] = place.field.fromJson(part!);
+        value[descriptor.property] = descriptor.field.fromJson(part!);
       } catch (error) {
         if (StoreError.is(error)) throw error;
         throw new RangeError(`${name}: ${messageOf(error)}`);
@@ -106,7 +106,7 @@ export class MessageLayout<T extends object> implements Layout<T> {
   }
 
   blank(): T {
-    return { ...this.#blank } as T;
+    return { ...this.#defaults } as T;
   }
 }
 
@@ -120,11 +120,11 @@ export interface Layout<T> {
 
 /** A nested message. If it is absent, it decodes as an empty one. */
 export function part<T extends object>(message: MessageLayout<T>): ProtobufField<T> {
-  return { ...partOf(message), absent: Object.freeze(message.blank()), isAbsent: () => false };
+  return { ...optionalNested(message), absent: Object.freeze(message.blank()), isAbsent: () => false };
 }
 
 /** A nested message, or `undefined`. */
-export function partOf<T>(layout: Layout<T>): ProtobufField<T> {
+export function optionalNested<T>(layout: Layout<T>): ProtobufField<T> {
   return {
     absent: undefined as T,
     isAbsent: (value) => value === undefined,
@@ -143,7 +143,7 @@ export function partOf<T>(layout: Layout<T>): ProtobufField<T> {
 
 /** A nested wrapper message with one field. Quorate has the field without the wrapper. */
 export function boxed<T>(number: number, name: string, field: ProtobufField<T>): ProtobufField<T> {
-  return { ...partOf(box(number, name, field)), absent: field.absent, isAbsent: () => false };
+  return { ...optionalNested(box(number, name, field)), absent: field.absent, isAbsent: () => false };
 }
 
 /** A wrapper message whose only field is `message`. Quorate has only that inner message. */
@@ -187,7 +187,7 @@ export function choice<T extends Kinded>(choices: Choices<T>, none: () => T): La
   return {
     write(to, value) {
       const { number, layout } = byKind.get(value.kind)!;
-      partOf(layout()).write(to, number, value);
+      optionalNested(layout()).write(to, number, value);
     },
     read(from) {
       let value: T | undefined;
@@ -195,7 +195,7 @@ export function choice<T extends Kinded>(choices: Choices<T>, none: () => T): La
         const tag = from.tag();
         const layout = byNumber.get(tag >>> 3);
         if (layout === undefined) from.skipField(tag);
-        else value = partOf(layout()).read(from, tag & 7, undefined as unknown as T);
+        else value = optionalNested(layout()).read(from, tag & 7, undefined as unknown as T);
       }
       return value ?? none();
     },
@@ -220,7 +220,7 @@ function objectOf(json: Json): JsonObject {
 
 export function codecOf<T>(layout: Layout<T>): Codec<T> {
   return {
-    encode: (value, front) => ProtobufWriter.encode(layout, value, front),
+    encode: (value, prefixBytes) => ProtobufWriter.encode(layout, value, prefixBytes),
     decode: (bytes) => read(() => layout.read(new ProtobufReader(bytes))),
     toJson: (value) => layout.toJson(value) as JsonObject,
     fromJson: (bytes) => read(() => layout.readJson(parseJson(bytes))),

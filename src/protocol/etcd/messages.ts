@@ -12,7 +12,7 @@ import type { Request } from "../requests.ts";
 import type { Response, Result, ResultOf, StatusResult } from "../responses.ts";
 import type { WatchCreate, WatchRequest, WireEvent, WireWatchResponse } from "../watch.ts";
 import { entriesOf, KEY_VALUE, keyValue, MEMBER, messageOfKind, optionalKeyValue } from "./derived-messages.ts";
-import { boolean, bytes, cluster, count, integer, listOf, member, oneOf, optional, small, text } from "./fields.ts";
+import { boolean, bytes, cluster, count, integer, listOf, member, oneOf, optional, text, uint32 } from "./fields.ts";
 import type { Json, JsonObject } from "./json.ts";
 import {
   boxedLayout,
@@ -21,9 +21,9 @@ import {
   codecOf,
   type Layout,
   MessageLayout,
+  optionalNested,
   type ProtobufFieldsOf,
   part,
-  partOf,
   reshaped,
 } from "./message.ts";
 import { type ProtobufReader, type ProtobufWriter, tagOf, VARINT } from "./protobuf.ts";
@@ -59,10 +59,10 @@ export const HEADER: MessageLayout<ResponseHeader> = new MessageLayout<ResponseH
 );
 
 const headerField = part(HEADER);
-const optionalHeader = partOf<ResponseHeader | undefined>(HEADER as Layout<ResponseHeader | undefined>);
-const NOTHING = new MessageLayout<object>({});
+const optionalHeader = optionalNested<ResponseHeader | undefined>(HEADER as Layout<ResponseHeader | undefined>);
+const EMPTY_MESSAGE = new MessageLayout<object>({});
 
-interface Headed {
+interface WithHeader {
   readonly header: ResponseHeader;
 }
 
@@ -70,7 +70,7 @@ interface Headed {
 
 const MEMBER_ADD_RESULT = new MessageLayout<Omit<ResultOfKind<"members">, "peerClusterId">>(
   {
-    member: [2, partOf<Member | undefined>(MEMBER as Layout<Member | undefined>)],
+    member: [2, optionalNested<Member | undefined>(MEMBER as Layout<Member | undefined>)],
     members: [3, listOf(part(MEMBER))],
   },
   "members",
@@ -103,7 +103,7 @@ const STATUS_RESULT = new MessageLayout<EtcdStatus>(
 
 // --- responses: a header, followed by the fields of the result ---
 
-const ONLY_HEADER = new MessageLayout<Headed>({ header: [1, headerField] });
+const ONLY_HEADER = new MessageLayout<WithHeader>({ header: [1, headerField] });
 
 class ResponseLayout<R extends Result> implements Layout<Response<R>> {
   readonly #result: MessageLayout<R>;
@@ -135,7 +135,7 @@ class ResponseLayout<R extends Result> implements Layout<Response<R>> {
 }
 
 /** etcd's response to `moveLeader` has no header. */
-function headless<R extends Result>(result: MessageLayout<R>): Layout<Response<R>> {
+function withoutHeader<R extends Result>(result: MessageLayout<R>): Layout<Response<R>> {
   return reshaped<R, Response<R>>(
     result,
     (read) => ({ header: HEADER.blank(), result: read }),
@@ -143,29 +143,29 @@ function headless<R extends Result>(result: MessageLayout<R>): Layout<Response<R
   );
 }
 
-const SOME_KEYS = codecOf(new MessageLayout<{ readonly kvs: readonly KeyValue[] }>({ kvs: [2, listOf(keyValue)] }));
+const KVS_CHUNK = codecOf(new MessageLayout<{ readonly kvs: readonly KeyValue[] }>({ kvs: [2, listOf(keyValue)] }));
 
 /** The fixed cost of encoding one key-value, as an equivalent number of bytes. */
 const KEY_VALUE_OVERHEAD = 512;
 
 const weightOf = ({ key, value }: KeyValue): number => key.length + value.length + KEY_VALUE_OVERHEAD;
 
-/** The weight of one chunk in `rangeInParts`. Encoding it takes about a millisecond. */
-const PART_WEIGHT = 1 << 20;
+/** The weight of one chunk in `rangeInChunks`. Encoding it takes about a millisecond. */
+const CHUNK_WEIGHT = 1 << 20;
 
 /** Whether encoding the result at once would block the event loop for too long. */
-export function isLongRange({ kvs }: ResultOfKind<"range">): boolean {
+export function isLargeRange({ kvs }: ResultOfKind<"range">): boolean {
   let weight = 0;
-  for (const kv of kvs) if ((weight += weightOf(kv)) > PART_WEIGHT) return true;
+  for (const kv of kvs) if ((weight += weightOf(kv)) > CHUNK_WEIGHT) return true;
   return false;
 }
 
-function* parted(kvs: readonly KeyValue[]): Generator<readonly KeyValue[], void, undefined> {
+function* chunked(kvs: readonly KeyValue[]): Generator<readonly KeyValue[], void, undefined> {
   let from = 0;
   let weight = 0;
   for (let i = 0; i < kvs.length; i++) {
     weight += weightOf(kvs[i]!);
-    if (weight < PART_WEIGHT && i < kvs.length - 1) continue;
+    if (weight < CHUNK_WEIGHT && i < kvs.length - 1) continue;
     yield kvs.slice(from, i + 1);
     from = i + 1;
     weight = 0;
@@ -173,22 +173,22 @@ function* parted(kvs: readonly KeyValue[]): Generator<readonly KeyValue[], void,
 }
 
 /** Protobuf allows a repeated field in several pieces, so these chunks together are one message. */
-export function* rangeInParts({
+export function* rangeInChunks({
   header,
   result,
 }: Response<ResultOfKind<"range">>): Generator<Uint8Array, void, undefined> {
   yield CALLS.range.response.encode({ header, result: { ...result, kvs: [] } });
-  for (const kvs of parted(result.kvs)) yield SOME_KEYS.encode({ kvs });
+  for (const kvs of chunked(result.kvs)) yield KVS_CHUNK.encode({ kvs });
 }
 
-/** Like `rangeInParts`, as JSON. */
-export function* rangeJsonInParts({
+/** Like `rangeInChunks`, as JSON. */
+export function* rangeJsonInChunks({
   header,
   result,
 }: Response<ResultOfKind<"range">>): Generator<string, void, undefined> {
   const rest = JSON.stringify(CALLS.range.response.toJson({ header, result: { ...result, kvs: [] } }));
   let before = `${rest.slice(0, -1)},"kvs":[`;
-  for (const kvs of parted(result.kvs)) {
+  for (const kvs of chunked(result.kvs)) {
     yield before + kvs.map((kv) => JSON.stringify(KEY_VALUE.toJson(kv))).join();
     before = ",";
   }
@@ -267,16 +267,16 @@ const PATHS = {
   roleRevokePermission: ["/etcdserverpb.Auth/RoleRevokePermission", "/auth/role/revoke"],
 } as const;
 
-type Called = keyof typeof PATHS;
-type AnswerTo<K extends Called> = K extends "status" ? EtcdStatus : ResultOf<RequestOf<K>>;
-type Calls = { readonly [K in Called]: Method<RequestOf<K>, Response<AnswerTo<K>>> };
+type UnaryKind = keyof typeof PATHS;
+type ResultFor<K extends UnaryKind> = K extends "status" ? EtcdStatus : ResultOf<RequestOf<K>>;
+type Calls = { readonly [K in UnaryKind]: Method<RequestOf<K>, Response<ResultFor<K>>> };
 
-function answerTo(kind: Called): Layout<unknown> {
+function responseLayoutOf(kind: UnaryKind): Layout<unknown> {
   switch (kind) {
     case "status":
       return new ResponseLayout<EtcdStatus>(STATUS_RESULT);
     case "moveLeader":
-      return headless(result(kind));
+      return withoutHeader(result(kind));
     case "memberAdd":
       return new ResponseLayout(MEMBER_ADD_RESULT);
     case "memberList":
@@ -290,9 +290,9 @@ function answerTo(kind: Called): Layout<unknown> {
 }
 
 export const CALLS: Calls = Object.fromEntries(
-  (Object.entries(PATHS) as [Called, readonly string[]][]).map(([kind, [path, ...gateway]]) => [
+  (Object.entries(PATHS) as [UnaryKind, readonly string[]][]).map(([kind, [path, ...gateway]]) => [
     kind,
-    method(path!, gateway, request(kind), answerTo(kind)),
+    method(path!, gateway, request(kind), responseLayoutOf(kind)),
   ]),
 ) as unknown as Calls;
 
@@ -390,7 +390,7 @@ export const WATCH: Method<EtcdWatchRequest, WireWatchResponse> = method(
   ),
 );
 
-export interface RangePart {
+export interface RangeChunk {
   /** Only in the last chunk. */
   readonly header: ResponseHeader | undefined;
   readonly kvs: readonly KeyValue[];
@@ -399,13 +399,13 @@ export interface RangePart {
 }
 
 /** A range whose response is a stream of chunks. */
-export const RANGE_STREAM: Method<RequestOf<"range">, RangePart> = method(
+export const RANGE_STREAM: Method<RequestOf<"range">, RangeChunk> = method(
   "/etcdserverpb.KV/RangeStream",
   [],
   request("range"),
-  boxedLayout<RangePart>(
+  boxedLayout<RangeChunk>(
     "range_response",
-    new MessageLayout<RangePart>({
+    new MessageLayout<RangeChunk>({
       header: [1, optionalHeader],
       kvs: [2, listOf(keyValue)],
       more: [3, boolean],
@@ -415,7 +415,7 @@ export const RANGE_STREAM: Method<RequestOf<"range">, RangePart> = method(
 );
 
 /** A stream of an election's leaders and of the values that they proclaim. */
-export const OBSERVE: Method<{ readonly name: Uint8Array }, Headed & { readonly kv: KeyValue }> = method(
+export const OBSERVE: Method<{ readonly name: Uint8Array }, WithHeader & { readonly kv: KeyValue }> = method(
   "/v3electionpb.Election/Observe",
   "/election/observe",
   new MessageLayout({ name: [1, bytes] }),
@@ -431,7 +431,7 @@ export interface SnapshotBlob {
 export const SNAPSHOT: Method<object, SnapshotBlob> = method(
   "/etcdserverpb.Maintenance/Snapshot",
   "/maintenance/snapshot",
-  NOTHING,
+  EMPTY_MESSAGE,
   new MessageLayout({ remainingBytes: [2, count], blob: [3, bytes], version: [4, text] }),
 );
 
@@ -441,45 +441,45 @@ export const SNAPSHOT: Method<object, SnapshotBlob> = method(
 export const DEFRAGMENT: Method<object, object> = method(
   "/etcdserverpb.Maintenance/Defragment",
   "/maintenance/defragment",
-  NOTHING,
-  NOTHING,
+  EMPTY_MESSAGE,
+  EMPTY_MESSAGE,
 );
 
-export const HASH: Method<object, Headed & { readonly hash: number }> = method(
+export const HASH: Method<object, WithHeader & { readonly hash: number }> = method(
   "/etcdserverpb.Maintenance/Hash",
   "/maintenance/hash",
-  NOTHING,
-  new MessageLayout({ header: [1, headerField], hash: [2, small] }),
+  EMPTY_MESSAGE,
+  new MessageLayout({ header: [1, headerField], hash: [2, uint32] }),
 );
 
 /** Always rejected, so the content of the request does not matter. */
 export const DOWNGRADE: Method<object, object> = method(
   "/etcdserverpb.Maintenance/Downgrade",
   "/maintenance/downgrade",
-  NOTHING,
-  NOTHING,
+  EMPTY_MESSAGE,
+  EMPTY_MESSAGE,
 );
 
 /** A request of the standard gRPC health service. An empty `service` means the whole member. */
-export interface HealthQuestion {
+export interface HealthCheckRequest {
   readonly service: string;
 }
-export interface Health {
+export interface HealthCheckResponse {
   readonly status: "unknown" | "serving" | "notServing";
 }
-const HEALTH_QUESTION = new MessageLayout<HealthQuestion>({ service: [1, text] });
-const HEALTH_ANSWER = new MessageLayout<Health>({
+const HEALTH_REQUEST = new MessageLayout<HealthCheckRequest>({ service: [1, text] });
+const HEALTH_RESPONSE = new MessageLayout<HealthCheckResponse>({
   status: [1, oneOf({ unknown: 0, serving: 1, notServing: 2 })],
 });
-export const HEALTH_CHECK: Method<HealthQuestion, Health> = method(
+export const HEALTH_CHECK: Method<HealthCheckRequest, HealthCheckResponse> = method(
   "/grpc.health.v1.Health/Check",
   [],
-  HEALTH_QUESTION,
-  HEALTH_ANSWER,
+  HEALTH_REQUEST,
+  HEALTH_RESPONSE,
 );
-export const HEALTH_WATCH: Method<HealthQuestion, Health> = method(
+export const HEALTH_WATCH: Method<HealthCheckRequest, HealthCheckResponse> = method(
   "/grpc.health.v1.Health/Watch",
   [],
-  HEALTH_QUESTION,
-  HEALTH_ANSWER,
+  HEALTH_REQUEST,
+  HEALTH_RESPONSE,
 );

@@ -2,8 +2,8 @@
  * The mapping between quorate's errors and gRPC statuses. etcd's clients depend on the status codes, and on etcd's
  * error messages.
  */
-import { type ErrorCode, FAILURES, type Status, StoreError } from "../../base/errors.ts";
-import { NO_LOGIN, TOKEN_OVER } from "../identity.ts";
+import { ERRORS, type ErrorCode, type Status, StoreError } from "../../base/errors.ts";
+import { INVALID_AUTH_TOKEN, USER_EMPTY } from "../identity.ts";
 import { ruleOf } from "../request-table.ts";
 import type { QueueRequest, Request } from "../requests.ts";
 
@@ -39,10 +39,10 @@ export class GrpcError extends Error {
 }
 
 /**
- * Errors whose gRPC status differs from the one in `FAILURES`. After some statuses, a client retries automatically:
+ * Errors whose gRPC status differs from the one in `ERRORS`. After some statuses, a client retries automatically:
  * etcd's Go client after 1 and 4, npm's `etcd3` also after 8 and 13.
  */
-const OTHER: Partial<Record<ErrorCode, number>> = {
+const STATUS_OVERRIDES: Partial<Record<ErrorCode, number>> = {
   // The write was applied, so no client may retry it.
   RESULT_TOO_LARGE: GRPC.FAILED_PRECONDITION,
   // The other members still serve, so the client should try them.
@@ -50,7 +50,7 @@ const OTHER: Partial<Record<ErrorCode, number>> = {
 };
 
 /** Quorate has one error code for these errors, and etcd has several statuses. */
-const BY_TEXT: Readonly<Record<string, number>> = {
+const STATUS_BY_MESSAGE: Readonly<Record<string, number>> = {
   "etcdserver: user name is empty": GRPC.INVALID_ARGUMENT,
   "etcdserver: authentication failed, invalid user ID or password": GRPC.INVALID_ARGUMENT,
   "auth: authentication failed, password was given for no password user": GRPC.UNKNOWN,
@@ -58,7 +58,7 @@ const BY_TEXT: Readonly<Record<string, number>> = {
 };
 
 /** etcd's lock and election services forward only the message of an error, and lose its status. */
-const BY_CLIENT: ReadonlySet<Request["kind"]> = new Set<QueueRequest["kind"]>([
+const STATUS_LOSING_KINDS: ReadonlySet<Request["kind"]> = new Set<QueueRequest["kind"]>([
   ...(["lock", "unlock", "campaign", "proclaim", "resign", "leader"] as const),
 ]);
 
@@ -66,43 +66,44 @@ const BY_CLIENT: ReadonlySet<Request["kind"]> = new Set<QueueRequest["kind"]>([
  * The gRPC status for an error. `request` is the request that failed. If its write may have been applied, the status is
  * `UNAVAILABLE`, after which no etcd client retries a write.
  */
-export function refusalOf(error: unknown, request?: Request): GrpcError {
+export function grpcErrorOf(error: unknown, request?: Request): GrpcError {
   if (error instanceof GrpcError) return error;
-  if (!StoreError.is(error)) return new GrpcError(GRPC.INTERNAL, FAILURES.INTERNAL.message);
+  if (!StoreError.is(error)) return new GrpcError(GRPC.INTERNAL, ERRORS.INTERNAL.message);
   // etcd's clients match these errors by their exact message, so omit the details that members append.
-  const isLonger = "missingMembers" in error.details || "lack" in error.details || error.code === "REQUEST_TOO_LARGE";
-  const message = isLonger ? FAILURES[error.code].message : error.message;
-  const isAboutRights = error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED";
-  if (isAboutRights && request !== undefined && BY_CLIENT.has(request.kind))
+  const hasAppendedDetails =
+    "missingMembers" in error.details || "lack" in error.details || error.code === "REQUEST_TOO_LARGE";
+  const message = hasAppendedDetails ? ERRORS[error.code].message : error.message;
+  const isAuthError = error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED";
+  if (isAuthError && request !== undefined && STATUS_LOSING_KINDS.has(request.kind))
     return new GrpcError(GRPC.UNKNOWN, message);
-  const code = BY_TEXT[message] ?? OTHER[error.code] ?? GRPC[error.status];
-  const isRepeated = code === GRPC.CANCELLED || code === GRPC.DEADLINE_EXCEEDED;
+  const code = STATUS_BY_MESSAGE[message] ?? STATUS_OVERRIDES[error.code] ?? GRPC[error.status];
+  const isRetriedByClients = code === GRPC.CANCELLED || code === GRPC.DEADLINE_EXCEEDED;
   if (
     request !== undefined &&
     ruleOf(request, "changes") !== "nothing" &&
-    (error.outcome === "unknown" || isRepeated)
+    (error.outcome === "unknown" || isRetriedByClients)
   ) {
-    return new GrpcError(GRPC.UNAVAILABLE, FAILURES.TIMEOUT.message);
+    return new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message);
   }
   return new GrpcError(code, message);
 }
 
 /** The auth token is older than the last change to users and roles. */
 const OLD_TOKEN = "etcdserver: revision of auth store is old";
-const TOKENS: readonly string[] = [TOKEN_OVER, OLD_TOKEN, NO_LOGIN];
+const TOKEN_ERRORS: readonly string[] = [INVALID_AUTH_TOKEN, OLD_TOKEN, USER_EMPTY];
 
 /** Whether the client must authenticate again. */
-export function isTokenOver(error: unknown): boolean {
-  return StoreError.is(error, "UNAUTHENTICATED") && TOKENS.includes(error.message);
+export function isTokenExpired(error: unknown): boolean {
+  return StoreError.is(error, "UNAUTHENTICATED") && TOKEN_ERRORS.includes(error.message);
 }
 
 /** Some errors have the same message. The first one wins. */
-const byText = new Map<string, ErrorCode>();
-for (const [code, { message }] of Object.entries(FAILURES) as [ErrorCode, { readonly message: string }][]) {
-  if (!byText.has(message)) byText.set(message, code);
+const codeByMessage = new Map<string, ErrorCode>();
+for (const [code, { message }] of Object.entries(ERRORS) as [ErrorCode, { readonly message: string }][]) {
+  if (!codeByMessage.has(message)) codeByMessage.set(message, code);
 }
 
-const byStatus: Readonly<Record<number, ErrorCode>> = {
+const codeByStatus: Readonly<Record<number, ErrorCode>> = {
   [GRPC.CANCELLED]: "CANCELLED",
   [GRPC.DEADLINE_EXCEEDED]: "DEADLINE_EXCEEDED",
   [GRPC.INVALID_ARGUMENT]: "INVALID_REQUEST",
@@ -113,21 +114,21 @@ const byStatus: Readonly<Record<number, ErrorCode>> = {
 };
 
 /** Error codes by message prefix, for errors whose full message is not known here. */
-const BY_BEGINNING: readonly (readonly [string, ErrorCode])[] = [
-  [FAILURES.TIMEOUT.message, "TIMEOUT"],
-  [FAILURES.TLS_FAILED.message, "TLS_FAILED"],
+const CODE_BY_PREFIX: readonly (readonly [string, ErrorCode])[] = [
+  [ERRORS.TIMEOUT.message, "TIMEOUT"],
+  [ERRORS.TLS_FAILED.message, "TLS_FAILED"],
   ["etcdserver: authentication failed", "UNAUTHENTICATED"],
-  ...TOKENS.map((text) => [text, "UNAUTHENTICATED"] as const),
+  ...TOKEN_ERRORS.map((text) => [text, "UNAUTHENTICATED"] as const),
   // gRPC itself rejects a request that is far above the limit.
   ["grpc: received message larger than max", "REQUEST_TOO_LARGE"],
   ["grpc: trying to send message larger than max", "RESPONSE_TOO_LARGE"],
   // A quorate member appends its own limit.
   ["quorate: the answer is larger than", "RESPONSE_TOO_LARGE"],
-  [FAILURES.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
+  [ERRORS.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
 ];
 
 /** If etcd responds with one of these statuses, it has certainly changed nothing. */
-const REJECTED: readonly number[] = [
+const REJECTED_STATUSES: readonly number[] = [
   GRPC.INVALID_ARGUMENT,
   GRPC.NOT_FOUND,
   GRPC.ALREADY_EXISTS,
@@ -142,7 +143,7 @@ const REJECTED: readonly number[] = [
  * If etcd responds with one of these errors, it has changed nothing either, whatever the status. `NO_SPACE` is not
  * listed, because etcd also returns it for a write that was applied.
  */
-const REFUSED: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
+const REJECTED_CODES: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
   "TOO_MANY_REQUESTS",
   "MEMBER_NOT_ENOUGH_STARTED",
   "UNHEALTHY",
@@ -152,8 +153,8 @@ const REFUSED: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
 
 /** The message takes precedence over the status, because some of etcd's errors have the wrong status. */
 export function errorOf(code: number, message: string): StoreError {
-  const known = byText.get(message) ?? BY_BEGINNING.find(([beginning]) => message.startsWith(beginning))?.[1];
-  const isRefused = REJECTED.includes(code) || REFUSED.has(known);
-  const outcome = known === "RESULT_TOO_LARGE" ? "applied" : isRefused ? "rejected" : "unknown";
-  return new StoreError(known ?? byStatus[code] ?? "INTERNAL", { message, outcome });
+  const known = codeByMessage.get(message) ?? CODE_BY_PREFIX.find(([beginning]) => message.startsWith(beginning))?.[1];
+  const isRejected = REJECTED_STATUSES.includes(code) || REJECTED_CODES.has(known);
+  const outcome = known === "RESULT_TOO_LARGE" ? "applied" : isRejected ? "rejected" : "unknown";
+  return new StoreError(known ?? codeByStatus[code] ?? "INTERNAL", { message, outcome });
 }

@@ -3,20 +3,20 @@
  * last correct password of each user. Otherwise applications that authenticate for each command would keep a CPU busy.
  */
 
-import { readToken, signToken, type TokenContent } from "../../auth/tokens.ts";
+import { readToken, signToken, type TokenClaims } from "../../auth/tokens.ts";
 import { encodeUtf8, equalBytes, toHex } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
-import { PASSWORD_BYTES_MAX, PASSWORDS_WAITING_MAX, type Passwords } from "../../platform/passwords.ts";
+import { MAX_PASSWORD_BYTES, MAX_PENDING_HASHES, type Passwords } from "../../platform/passwords.ts";
 import type { Random } from "../../platform/random.ts";
 import type { World } from "../../platform/world.ts";
-import { type Bearer, type Identity, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
+import { ANONYMOUS, type Bearer, type Identity, INVALID_AUTH_TOKEN } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { User } from "../../state-machine/auth-records.ts";
 import { hostOf } from "../../transport/address-queue.ts";
 
-export interface LoginsOptions extends Pick<World, "hmac" | "readJwt"> {
+export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly replica: Replica;
   readonly passwords: Passwords;
   readonly random: Random;
@@ -28,20 +28,20 @@ export interface LoginsOptions extends Pick<World, "hmac" | "readJwt"> {
  * The cluster's own tokens hold the number of a user. JSON Web Tokens (JWTs) are signed by external issuers, and hold
  * the name.
  */
-type Login = TokenContent | { readonly name: string; readonly expiresAt: number };
+type Login = TokenClaims | { readonly name: string; readonly expiresAt: number };
 
 /**
  * The maximum number of tokens cached as valid. Beyond that, the cache is cleared, and signatures are verified again.
  */
 const TOKENS_MAX = 10_000;
 /** The tolerated clock skew: a token's `nbf` may be this far in the future, because the issuer's clock may be ahead. */
-const AHEAD_MS = 60_000;
+const CLOCK_SKEW_MS = 60_000;
 const NEVER = Number.MAX_SAFE_INTEGER;
 /**
  * Matches no password. Unknown names are checked against it, so that the response time does not reveal which names
  * exist.
  */
-const NO_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
+const DUMMY_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
 /** The maximum number of unauthenticated requests that wait for a linearizable read. */
 const UNAUTHENTICATED_READS_MAX = 256;
 /**
@@ -49,7 +49,7 @@ const UNAUTHENTICATED_READS_MAX = 256;
  * to users.
  */
 const HASHES_SHARE = 0.75;
-const HASHES_MAX = HASHES_SHARE * PASSWORDS_WAITING_MAX;
+const HASHES_MAX = HASHES_SHARE * MAX_PENDING_HASHES;
 /**
  * The maximum number of concurrent password checks per address, so that a flood from one machine does not lock out the
  * others.
@@ -58,21 +58,21 @@ const HASHES_PER_ADDRESS_MAX = 16;
 /** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
 const LOGINS_PER_HASH_MAX = 1_024;
 
-interface Fitted {
+interface VerifiedPassword {
   readonly passwordNumber: number;
   readonly proof: Uint8Array;
 }
 
-export class Logins {
-  readonly #o: LoginsOptions;
+export class Authenticator {
+  readonly #o: AuthenticatorOptions;
   /** Tokens whose signature has been verified. Cleared when the cluster's signing key changes. */
   readonly #tokens = new Map<string, Login>();
   #signingKey: Uint8Array | undefined;
   /** The last correct password of each user, as an HMAC. */
-  readonly #fitted = new Map<number, Fitted>();
+  readonly #verified = new Map<number, VerifiedPassword>();
   /** Hashes in flight. After a restart, all connections of an application authenticate at once, and share one hash. */
-  readonly #fitting = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
-  /** The address of each password check in `#fitting` that came over a socket. */
+  readonly #verifying = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
+  /** The address of each password check in `#verifying` that came over a socket. */
   readonly #addresses = new Map<string, string>();
   /**
    * Tokens that have just failed JWT verification. A frame may have many requests, and a signature is slow to verify.
@@ -84,13 +84,13 @@ export class Logins {
    */
   readonly #withoutJwt = new WeakSet<Bearer>();
   #unauthenticatedReads = 0;
-  readonly #ownKey: Uint8Array;
+  readonly #hmacKey: Uint8Array;
   /** The number of failed authentications since the start. */
   failed: number = 0;
 
-  constructor(options: LoginsOptions) {
+  constructor(options: AuthenticatorOptions) {
     this.#o = options;
-    this.#ownKey = options.random.bytes(32);
+    this.#hmacKey = options.random.bytes(32);
   }
 
   /**
@@ -99,17 +99,17 @@ export class Logins {
    */
   admit(request: Request, identity: Identity): number {
     // A client that authenticates again may still send its old token.
-    const user = request.kind === "authenticate" ? NOBODY : this.userOf(identity);
-    const refusal = this.#o.replica.machine.access.refusal(user, request);
-    if (refusal !== undefined) throw refusal;
+    const user = request.kind === "authenticate" ? ANONYMOUS : this.userOf(identity);
+    const denial = this.#o.replica.machine.access.authorize(user, request);
+    if (denial !== undefined) throw denial;
     return user;
   }
 
   /** True for every caller while authentication is disabled. */
   isAuthenticated(identity: Identity): boolean {
-    if (!this.#o.replica.machine.users.isOn) return true;
+    if (!this.#o.replica.machine.users.isEnabled) return true;
     try {
-      return this.userOf(identity) !== NOBODY;
+      return this.userOf(identity) !== ANONYMOUS;
     } catch {
       return false;
     }
@@ -128,7 +128,7 @@ export class Logins {
 
   nameOf(identity: Identity): string | undefined {
     try {
-      return this.#o.replica.machine.users.withNumber(this.userOf(identity))?.name;
+      return this.#o.replica.machine.users.userByNumber(this.userOf(identity))?.name;
     } catch {
       return undefined;
     }
@@ -138,17 +138,17 @@ export class Logins {
   userOf(identity: Identity): number {
     const { users } = this.#o.replica.machine;
     if (typeof identity === "number") return identity;
-    if (!users.isOn) return NOBODY;
-    if ("name" in identity) return users.user(identity.name)?.number ?? NOBODY;
+    if (!users.isEnabled) return ANONYMOUS;
+    if ("name" in identity) return users.user(identity.name)?.number ?? ANONYMOUS;
     const { known, isForOneCall = false } = identity;
     const mayExpire = !isForOneCall || known === undefined;
     const { permissions } = users;
     if (known?.permissions === permissions && !(mayExpire && this.#isExpired(known))) return known.number;
-    const login = this.#read(identity);
-    if (login === undefined || (mayExpire && this.#isExpired(login))) throw tokenOver();
-    const user = "name" in login ? users.user(login.name) : users.withNumber(login.number);
-    const isOver = "passwordNumber" in login && login.passwordNumber !== user?.passwordNumber;
-    if (user === undefined || isOver) throw tokenOver();
+    const login = this.#verifyToken(identity);
+    if (login === undefined || (mayExpire && this.#isExpired(login))) throw invalidToken();
+    const user = "name" in login ? users.user(login.name) : users.userByNumber(login.number);
+    const isOutdated = "passwordNumber" in login && login.passwordNumber !== user?.passwordNumber;
+    if (user === undefined || isOutdated) throw invalidToken();
     identity.known = { permissions, number: user.number, expiresAt: login.expiresAt };
     return user.number;
   }
@@ -158,7 +158,7 @@ export class Logins {
     return expiresAt < NEVER && expiresAt <= this.#o.clock.wallNow();
   }
 
-  #read(bearer: Bearer): Login | undefined {
+  #verifyToken(bearer: Bearer): Login | undefined {
     const { token } = bearer;
     const { signingKey } = this.#o.replica.machine.users;
     if (this.#signingKey !== signingKey || this.#tokens.size >= TOKENS_MAX) this.#tokens.clear();
@@ -184,7 +184,9 @@ export class Logins {
     }
     const { username, exp, nbf = 0 } = claims;
     if (typeof username !== "string" || typeof exp !== "number" || typeof nbf !== "number") return undefined;
-    return nbf * 1_000 > this.#o.clock.wallNow() + AHEAD_MS ? undefined : { name: username, expiresAt: exp * 1_000 };
+    return nbf * 1_000 > this.#o.clock.wallNow() + CLOCK_SKEW_MS
+      ? undefined
+      : { name: username, expiresAt: exp * 1_000 };
   }
 
   /**
@@ -197,10 +199,10 @@ export class Logins {
     for (;;) {
       const known = replica.machine.users.permissions;
       try {
-        return await this.#login(name, password, remote);
+        return await this.#authenticate(name, password, remote);
       } catch (error) {
         if (StoreError.is(error, "TOO_MANY_REQUESTS")) throw error;
-        await (replica.machine.users.isOn
+        await (replica.machine.users.isEnabled
           ? this.linearizableForUnauthenticated(deadline)
           : replica.linearizable(deadline));
         // If the users have changed, retry.
@@ -211,44 +213,47 @@ export class Logins {
     }
   }
 
-  async #login(name: string, password: string, remote: string | undefined): Promise<string> {
+  async #authenticate(name: string, password: string, remote: string | undefined): Promise<string> {
     const { replica } = this.#o;
-    if (!replica.machine.users.isOn) throw new StoreError("AUTH_NOT_ENABLED");
+    if (!replica.machine.users.isEnabled) throw new StoreError("AUTH_NOT_ENABLED");
     const user = replica.machine.users.user(name);
-    if (user !== undefined && user.hash === undefined) throw loginFailed(NO_PASSWORD);
-    if (!(await this.#fits(user, password, remote)) || user === undefined) throw loginFailed();
+    if (user !== undefined && user.hash === undefined) throw authFailed(NO_PASSWORD);
+    if (!(await this.#verifyPassword(user, password, remote)) || user === undefined) throw authFailed();
     // The user may have changed while the password was hashed.
     const { users } = replica.machine;
-    const now = users.withNumber(user.number);
-    if (!users.isOn || now?.passwordNumber !== user.passwordNumber) throw loginFailed();
+    const now = users.userByNumber(user.number);
+    if (!users.isEnabled || now?.passwordNumber !== user.passwordNumber) throw authFailed();
     const { authTokenTtlMs = Infinity, clock } = this.#o;
     const expiresAt = Math.min(NEVER, Math.ceil(clock.wallNow() + authTokenTtlMs));
     return signToken({ ...user, expiresAt }, this.#signer);
   }
 
-  async #fits(user: User | undefined, password: string, remote: string | undefined): Promise<boolean> {
+  async #verifyPassword(user: User | undefined, password: string, remote: string | undefined): Promise<boolean> {
     const { hmac, passwords } = this.#o;
     const bytes = encodeUtf8(password);
-    if (bytes.length > PASSWORD_BYTES_MAX) return false;
-    const proof = hmac(this.#ownKey, bytes);
+    if (bytes.length > MAX_PASSWORD_BYTES) return false;
+    const proof = hmac(this.#hmacKey, bytes);
     const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
-    const address = remote === undefined || this.#fitting.has(name) ? undefined : hostOf(remote);
+    const address = remote === undefined || this.#verifying.has(name) ? undefined : hostOf(remote);
     // Check this before the cache. Otherwise a rejection would reveal that a password is wrong, and guessing would cost
     // no hash.
     if (address !== undefined) this.#requireFreeHash(address);
-    const last = user && this.#fitted.get(user.number);
+    const last = user && this.#verified.get(user.number);
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
       return true;
     if (address !== undefined) this.#addresses.set(name, address);
-    const fitting = this.#fitting.get(name) ?? { fits: passwords.fits(password, user?.hash || NO_HASH), logins: 0 };
-    if (++fitting.logins > LOGINS_PER_HASH_MAX) throw new StoreError("TOO_MANY_REQUESTS");
-    this.#fitting.set(name, fitting);
-    const fits = await fitting.fits.finally(() => {
-      this.#fitting.delete(name);
+    const verifying = this.#verifying.get(name) ?? {
+      fits: passwords.verify(password, user?.hash || DUMMY_HASH),
+      logins: 0,
+    };
+    if (++verifying.logins > LOGINS_PER_HASH_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    this.#verifying.set(name, verifying);
+    const fits = await verifying.fits.finally(() => {
+      this.#verifying.delete(name);
       this.#addresses.delete(name);
     });
     if (!fits || user === undefined) return false;
-    this.#fitted.set(user.number, { passwordNumber: user.passwordNumber, proof });
+    this.#verified.set(user.number, { passwordNumber: user.passwordNumber, proof });
     return true;
   }
 
@@ -264,13 +269,13 @@ export class Logins {
 }
 
 /** etcd's texts, which its clients know. */
-const LOGIN_FAILED = "etcdserver: authentication failed, invalid user ID or password";
+const AUTH_FAILED = "etcdserver: authentication failed, invalid user ID or password";
 const NO_PASSWORD = "auth: authentication failed, password was given for no password user";
 
-function loginFailed(message: string = LOGIN_FAILED): StoreError {
+function authFailed(message: string = AUTH_FAILED): StoreError {
   return new StoreError("UNAUTHENTICATED", { message });
 }
 
-function tokenOver(): StoreError {
-  return new StoreError("UNAUTHENTICATED", { message: TOKEN_OVER });
+function invalidToken(): StoreError {
+  return new StoreError("UNAUTHENTICATED", { message: INVALID_AUTH_TOKEN });
 }

@@ -8,9 +8,9 @@
 import { badConfig } from "../../base/errors.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Machine } from "../../state-machine/state-machine.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 export const AUTO_COMPACTION_MODES = ["periodic", "revision"] as const;
 export type AutoCompactionMode = (typeof AUTO_COMPACTION_MODES)[number];
@@ -22,9 +22,9 @@ export type Retention =
 
 const HOUR_MS = 3_600_000;
 /** Longer than any member runs. */
-const LONGEST_MS = 100 * 365 * 24 * HOUR_MS;
+const RETENTION_MAX_MS = 100 * 365 * 24 * HOUR_MS;
 /** The longest interval between two compactions, however much history is kept. */
-const INTERVAL_MOST_MS = HOUR_MS;
+const INTERVAL_MAX_MS = HOUR_MS;
 /** How often the revision is sampled per interval. */
 const SAMPLES = 10;
 /**
@@ -57,15 +57,15 @@ export function parseRetention(mode: string, retention: string | number | undefi
   if (mode === "revision") {
     if (retention === undefined)
       throw badConfig("autoCompactionMode revision needs autoCompactionRetention: how many to keep");
-    const revisions = numberIn(retention);
+    const revisions = parseNumber(retention);
     if (revisions === undefined || !Number.isSafeInteger(revisions)) {
       throw badConfig(`autoCompactionRetention must be a number of revisions, not ${String(retention)}`);
     }
     return revisions === 0 ? undefined : { mode, revisions };
   }
-  const hours = retention === undefined ? 1 : numberIn(retention);
-  const ms = hours === undefined ? durationIn(String(retention)) : hours * HOUR_MS;
-  if (ms === undefined || ms > LONGEST_MS || (hours !== undefined && !Number.isSafeInteger(hours))) {
+  const hours = retention === undefined ? 1 : parseNumber(retention);
+  const ms = hours === undefined ? parseDuration(String(retention)) : hours * HOUR_MS;
+  if (ms === undefined || ms > RETENTION_MAX_MS || (hours !== undefined && !Number.isSafeInteger(hours))) {
     throw badConfig(`autoCompactionRetention must be whole hours or a period such as 10m, not ${String(retention)}`);
   }
   if (ms > 0 && ms < 1)
@@ -73,12 +73,12 @@ export function parseRetention(mode: string, retention: string | number | undefi
   return ms === 0 ? undefined : { mode, ms };
 }
 
-function numberIn(retention: string | number): number | undefined {
+function parseNumber(retention: string | number): number | undefined {
   if (typeof retention === "number") return retention >= 0 ? retention : undefined;
   return typeof retention === "string" && /^\d{1,16}$/.test(retention) ? Number(retention) : undefined;
 }
 
-function durationIn(text: string): number | undefined {
+function parseDuration(text: string): number | undefined {
   if (text.length > 64 || !/^(?:\d+(?:\.\d+)?(?:ns|us|µs|ms|s|m|h))+$/.test(text)) return undefined;
   let ms = 0;
   for (const [, count, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
@@ -94,13 +94,13 @@ export interface AutoCompactorOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly replica: Pick<Replica, "soft" | "propose"> & {
-    readonly machine: Pick<Machine, "revision" | "compactRevision"> & {
-      readonly metrics: Pick<Machine["metrics"], "keys">;
+    readonly machine: Pick<StateMachine, "revision" | "compactRevision"> & {
+      readonly metrics: Pick<StateMachine["metrics"], "keys">;
     };
   };
 }
 
-export class AutoCompactor implements Part {
+export class AutoCompactor implements ReplicaObserver {
   readonly #o: AutoCompactorOptions;
   readonly #timers: Timer[] = [];
   #running = false;
@@ -136,13 +136,13 @@ export class AutoCompactor implements Part {
       );
       return;
     }
-    const intervalMs = Math.min(retention.ms, INTERVAL_MOST_MS);
+    const intervalMs = Math.min(retention.ms, INTERVAL_MAX_MS);
     const sampleMs = intervalMs / SAMPLES;
     const most = Math.floor(retention.ms / sampleMs) + 1;
     this.#waitMs = retention.ms;
     this.#samples.push(this.#o.replica.machine.revision);
     const sample = (): void => {
-      this.#period(intervalMs);
+      this.#compactPeriodic(intervalMs);
       this.#samples.push(this.#o.replica.machine.revision);
       if (this.#samples.length > most) this.#samples.shift();
     };
@@ -177,7 +177,7 @@ export class AutoCompactor implements Part {
     if (to > 0 && to !== this.#last) this.#compact(to);
   }
 
-  #period(intervalMs: number): void {
+  #compactPeriodic(intervalMs: number): void {
     const to = this.#samples[0]!;
     if (this.#o.clock.now() - this.#lastAt < this.#waitMs || to === this.#last) return;
     if (this.#compact(to)) this.#waitMs = intervalMs;
@@ -195,7 +195,7 @@ export class AutoCompactor implements Part {
     };
     // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
     replica
-      .propose({ kind: "compact", revision: to }, Infinity, { onlyIn: term })
+      .propose({ kind: "compact", revision: to }, Infinity, { onlyInTerm: term })
       .then(
         ({ outcome }) => {
           if (outcome.ok || outcome.error.code === "COMPACTED") {

@@ -14,7 +14,7 @@ import type { Lessor } from "../../lease/lessor.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
-import { NOBODY } from "../../protocol/identity.ts";
+import { ANONYMOUS } from "../../protocol/identity.ts";
 import type {
   LeaseGrantRequest,
   LeaseKeepAliveRequest,
@@ -29,10 +29,10 @@ import type {
   ResultOf,
 } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
-import type { Machine } from "../../state-machine/state-machine.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 /** How often deadlines are checked, and so how late a lease may expire in a healthy cluster. */
 const ROUND_MS = 250;
@@ -41,7 +41,7 @@ const REVOKES_MAX = 256;
 /** The maximum number of leases in one checkpoint entry, as in etcd. */
 const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
-const ADOPTED_PER_TURN = 2_000;
+const LEASES_PER_ITERATION = 2_000;
 /** The maximum number of leases in one response that lists leases. */
 const DETAILS_MAX = 1_000;
 /** The approximate maximum bytes of keys in that response. Between members, a larger message would delay heartbeats. */
@@ -50,15 +50,15 @@ const DETAILS_BYTES_MAX = 1 << 20;
 const RETRY_MS = 50;
 
 /** Requests that only the leader can serve. */
-type Question = LeaseKeepAliveRequest | LeaseTimeToLiveRequest | LeasesRequest;
+type LeaderRequest = LeaseKeepAliveRequest | LeaseTimeToLiveRequest | LeasesRequest;
 
-export interface LeaseKeeperOptions {
+export interface LeaseExpirerOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
-  readonly replica: Pick<Replica, "soft" | "machine" | "atBoundary" | "ask" | "propose" | "linearizable">;
+  readonly replica: Pick<Replica, "soft" | "machine" | "atBoundary" | "callPeer" | "propose" | "linearizable">;
 }
 
 interface Clearing {
@@ -66,8 +66,8 @@ interface Clearing {
   readonly done: Promise<void>;
 }
 
-export class LeaseKeeper implements Part {
-  readonly #o: LeaseKeeperOptions;
+export class LeaseExpirer implements ReplicaObserver {
+  readonly #o: LeaseExpirerOptions;
   readonly #expiry: Expiry;
   /**
    * The term in which this member is the primary lessor: from the first applied entry of that term, for as long as it
@@ -78,7 +78,7 @@ export class LeaseKeeper implements Part {
   #timer: Timer | undefined;
   #lastRoundAt = 0;
   /** Callers that wait for a revoke: until it is applied or lost, or until this member loses leadership. */
-  readonly #revokeEnds = new Map<Lease, Set<() => void>>();
+  readonly #revokeWaiters = new Map<Lease, Set<() => void>>();
   readonly #clearing = new Map<Lease, Clearing>();
   #checkpointing = false;
   /** Fails every pending wait when the member stops. */
@@ -89,13 +89,13 @@ export class LeaseKeeper implements Part {
   /** The number of keep-alives from this member's clients that renewed nothing. */
   renewalsFailed = 0;
 
-  constructor(options: LeaseKeeperOptions) {
+  constructor(options: LeaseExpirerOptions) {
     this.#o = options;
     this.#expiry = new Expiry({ checkpointIntervalMs: options.leaseCheckpointIntervalMs });
   }
 
   start(): void {
-    this.replaced(this.#o.replica.machine);
+    this.onSnapshotInstalled(this.#o.replica.machine);
     this.#lastRoundAt = this.#o.clock.now();
     this.#timer = this.#o.clock.every(ROUND_MS, () => this.#round());
   }
@@ -108,24 +108,24 @@ export class LeaseKeeper implements Part {
   }
 
   /** All checkpoints of earlier leaders are applied now. */
-  termApplied(): void {
-    this.led();
+  onTermApplied(): void {
+    this.onRoleChange();
   }
 
-  replaced(machine: Machine): void {
+  onSnapshotInstalled(machine: StateMachine): void {
     if (this.#lessor !== undefined) this.#lessor.observer = undefined;
     this.#lessor = machine.lessor;
     this.#lessor.observer = {
       granted: (lease) => this.#expiry.granted(lease, this.#o.clock.now()),
       revoked: (lease) => {
         this.#expiry.revoked(lease);
-        this.#revokeEnded(lease);
+        this.#wakeRevokeWaiters(lease);
       },
     };
   }
 
   /** Promotes this member to primary lessor if it is now the leader, and demotes it if it no longer is. */
-  led(): void {
+  onRoleChange(): void {
     if (this.#stopped) return;
     const { machine, soft } = this.#o.replica;
     const { role, term } = soft;
@@ -152,9 +152,9 @@ export class LeaseKeeper implements Part {
   async keepAlive(request: LeaseKeepAliveRequest, deadline: number): Promise<LeaseKeepAliveResult> {
     let ttl = 0;
     try {
-      const answer = await this.handle(request, deadline);
-      ttl = answer.ttl;
-      return answer;
+      const response = await this.handle(request, deadline);
+      ttl = response.ttl;
+      return response;
     } finally {
       if (ttl === 0) this.renewalsFailed += 1;
     }
@@ -164,27 +164,30 @@ export class LeaseKeeper implements Part {
    * Serves the request as the leader, or forwards it to the leader. While there is no leader, retries until the
    * deadline.
    */
-  async handle<Q extends Question>(request: Q, deadline: number): Promise<ResultOf<Q>> {
+  async handle<Q extends LeaderRequest>(request: Q, deadline: number): Promise<ResultOf<Q>> {
     const { clock, replica } = this.#o;
     for (;;) {
       try {
         const { role, leader } = replica.soft;
         if (role === "leader") return (await this.serve(request, deadline)) as ResultOf<Q>;
         if (leader === undefined) throw new StoreError("NO_LEADER");
-        return await replica.ask(leader, request, deadline);
+        return await replica.callPeer(leader, request, deadline);
       } catch (error) {
         if (this.#stopped) throw new StoreError("STOPPED", { cause: error });
-        if (!isTemporary(error)) throw error;
+        if (!isRetryable(error)) throw error;
         if (clock.now() + RETRY_MS >= deadline) {
           throw StoreError.is(error, "NO_LEADER") ? error : new StoreError("TIMEOUT", { cause: error });
         }
       }
-      await this.#within(new Promise<void>(() => {}), clock.now() + RETRY_MS).catch(() => {});
+      await this.#withDeadline(new Promise<void>(() => {}), clock.now() + RETRY_MS).catch(() => {});
     }
   }
 
   /** Serves the request as the leader. Throws `NOT_LEADER` if this member is not the leader. */
-  serve(request: Question, deadline: number): Promise<LeaseKeepAliveResult | LeaseTimeToLiveResult | LeasesResult> {
+  serve(
+    request: LeaderRequest,
+    deadline: number,
+  ): Promise<LeaseKeepAliveResult | LeaseTimeToLiveResult | LeasesResult> {
     switch (request.kind) {
       case "leaseKeepAlive":
         return this.#keepAlive(request.id, deadline);
@@ -199,7 +202,7 @@ export class LeaseKeeper implements Part {
     const { clock, replica } = this.#o;
     const arrivedAt = clock.now();
     for (;;) {
-      const term = await this.#primary(deadline);
+      const term = await this.#primaryTerm(deadline);
       const lease = replica.machine.lessor.lookup(id);
       if (lease === undefined) {
         // The grant may be committed but not yet applied here.
@@ -212,15 +215,15 @@ export class LeaseKeeper implements Part {
         case "demoted":
           throw new StoreError("NOT_LEADER");
         case "revoking":
-          await this.#revokeEnd(lease, deadline);
+          await this.#waitForRevoke(lease, deadline);
           break;
         case "checkpointed":
-          await this.#within(this.#clear(lease, renewal.mark, term), deadline);
+          await this.#withDeadline(this.#clearCheckpoint(lease, renewal.mark, term), deadline);
           break;
         case "renewed":
           await replica.linearizable(deadline, id);
           // If leadership has moved in the meantime, the read proves nothing about this member's deadlines.
-          if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+          if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
           this.renewed += 1;
           return {
             kind: "leaseKeepAlive",
@@ -233,12 +236,12 @@ export class LeaseKeeper implements Part {
 
   async #timeToLive(id: LeaseId, keys: boolean, deadline: number): Promise<LeaseTimeToLiveResult> {
     const { clock, replica } = this.#o;
-    const term = await this.#primary(deadline);
+    const term = await this.#primaryTerm(deadline);
     // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
     await replica.linearizable(deadline);
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
-    await this.#within(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
-    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    await this.#withDeadline(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     const left = this.#expiry.timeToLive(replica.machine.lessor.lookup(id), clock.now());
     if (left === undefined) throw new StoreError("NOT_LEADER");
     return { kind: "leaseTimeToLive", id, ...left, keys: keys ? replica.machine.leaseKeys(id) : [] };
@@ -249,11 +252,11 @@ export class LeaseKeeper implements Part {
    * requested order.
    */
   async #details(
-    { by, startAfter: after, limit = 0, user = NOBODY }: LeasesRequest,
+    { by, startAfter: after, limit = 0, user = ANONYMOUS }: LeasesRequest,
     deadline: number,
   ): Promise<LeasesResult> {
     const { clock, replica } = this.#o;
-    const term = await this.#primary(deadline);
+    const term = await this.#primaryTerm(deadline);
     await replica.linearizable(deadline);
     const most = limit <= 0 ? DETAILS_MAX : Math.min(limit, DETAILS_MAX);
     const { lessor, access } = replica.machine;
@@ -265,51 +268,51 @@ export class LeaseKeeper implements Part {
       more ||= first.length > most;
       first.length = Math.min(first.length, most);
     };
-    let left = ADOPTED_PER_TURN;
+    let left = LEASES_PER_ITERATION;
     for (const lease of lessor.leases()) {
       left -= 1 + (lease.keys?.size ?? 0);
       if (left <= 0) {
-        left = ADOPTED_PER_TURN;
-        await this.#within(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
-        if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+        left = LEASES_PER_ITERATION;
+        await this.#withDeadline(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
+        if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
       }
       if (by !== "expiry" && after !== undefined && lease.id <= after) continue;
-      if (!access.seesLease(user, lease)) continue;
+      if (!access.maySeeLease(user, lease)) continue;
       // This starts the timer of a lease that has none yet.
       this.#expiry.timeToLive(lease, clock.now());
       if (first.push(lease) >= 2 * DETAILS_MAX) cut();
     }
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
-    await this.#within(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
-    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    await this.#withDeadline(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     cut();
     const { keys } = replica.machine.store;
     const leases: LeaseDetails[] = [];
-    let room = DETAILS_BYTES_MAX;
+    let capacity = DETAILS_BYTES_MAX;
     for (const lease of first) {
-      if (room <= 0) break;
+      if (capacity <= 0) break;
       const readable = access.readableKeys(user, lease);
       const [one] = readable;
       const details = { id: lease.id, ...this.#expiry.timeToLive(lease, clock.now())!, keys: readable.size };
       const key = one === undefined ? undefined : keys.nameOf(one);
       leases.push(key === undefined ? details : { ...details, key });
-      room -= key?.length ?? 0;
+      capacity -= key?.length ?? 0;
     }
     return { kind: "leases", leases, more: more || leases.length < first.length };
   }
 
   /** Returns the term in which this member is the primary lessor. Throws `NOT_LEADER` if it is not. */
-  async #primary(deadline: number): Promise<Term> {
+  async #primaryTerm(deadline: number): Promise<Term> {
     const { role, term } = this.#o.replica.soft;
     if (role !== "leader") throw new StoreError("NOT_LEADER");
     // A new leader becomes the primary lessor once the first entry of its term is applied. The read waits for that
     // entry.
     if (this.#term !== term) await this.#o.replica.linearizable(deadline);
-    if (!this.#keeps(term)) throw new StoreError("NOT_LEADER");
+    if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     return term;
   }
 
-  #keeps(term: Term): boolean {
+  #isPrimary(term: Term): boolean {
     const soft = this.#o.replica.soft;
     return !this.#stopped && this.#term === term && soft.role === "leader" && soft.term === term;
   }
@@ -335,28 +338,28 @@ export class LeaseKeeper implements Part {
   }
 
   #propose(term: Term): void {
-    if (!this.#keeps(term)) return;
+    if (!this.#isPrimary(term)) return;
     this.#revokeDue(term);
     this.#checkpointDue(term);
   }
 
   #revokeDue(term: Term): void {
-    const room = REVOKES_MAX - this.#expiry.pendingRevokes;
-    if (room <= 0) return;
-    for (const lease of this.#expiry.due(this.#o.clock.now(), room)) void this.#revoke(lease, term);
+    const capacity = REVOKES_MAX - this.#expiry.pendingRevokes;
+    if (capacity <= 0) return;
+    for (const lease of this.#expiry.due(this.#o.clock.now(), capacity)) void this.#revoke(lease, term);
   }
 
   async #revoke(lease: Lease, term: Term): Promise<void> {
     try {
       // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
-      await this.#o.replica.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyIn: term });
+      await this.#o.replica.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyInTerm: term });
     } catch (error) {
-      if (!this.#keeps(term) || !StoreError.is(error) || error.outcome !== "rejected") return;
-      this.#expiry.lostRevoke(lease);
-      this.#revokeEnded(lease);
+      if (!this.#isPrimary(term) || !StoreError.is(error) || error.outcome !== "rejected") return;
+      this.#expiry.revokeRejected(lease);
+      this.#wakeRevokeWaiters(lease);
       return;
     }
-    if (this.#keeps(term)) this.#revokeDue(term);
+    if (this.#isPrimary(term)) this.#revokeDue(term);
   }
 
   #checkpointDue(term: Term): void {
@@ -369,19 +372,19 @@ export class LeaseKeeper implements Part {
       this.#checkpointing = false;
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
-    // renewed, the next keep-alive undoes it (`#clear`).
+    // renewed, the next keep-alive undoes it (`#clearCheckpoint`).
     this.#o.replica
-      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyIn: term })
+      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
       .then(done, done);
   }
 
   /** Proposes a checkpoint with the full TTL, which replaces the old one. Concurrent callers share one proposal. */
-  #clear(lease: Lease, mark: number, term: Term): Promise<void> {
-    const under = this.#clearing.get(lease);
-    if (under !== undefined && under.mark >= mark) return under.done;
+  #clearCheckpoint(lease: Lease, mark: number, term: Term): Promise<void> {
+    const pending = this.#clearing.get(lease);
+    if (pending !== undefined && pending.mark >= mark) return pending.done;
     const checkpoints = [{ id: lease.id, remainingTtl: lease.grantedTtl }];
     const done = this.#o.replica
-      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyIn: term })
+      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
       .then(({ outcome }) => {
         if (!outcome.ok) throw outcome.error;
         this.#expiry.cleared(lease, mark);
@@ -394,7 +397,7 @@ export class LeaseKeeper implements Part {
   }
 
   #adopt(term: Term): void {
-    if (this.#term !== term || this.#expiry.adopt(ADOPTED_PER_TURN)) return;
+    if (this.#term !== term || this.#expiry.adopt(LEASES_PER_ITERATION)) return;
     this.#o.clock.defer(() => this.#adopt(term));
   }
 
@@ -403,26 +406,26 @@ export class LeaseKeeper implements Part {
     this.#term = undefined;
     this.#expiry.demote();
     this.#clearing.clear();
-    for (const lease of [...this.#revokeEnds.keys()]) this.#revokeEnded(lease);
+    for (const lease of [...this.#revokeWaiters.keys()]) this.#wakeRevokeWaiters(lease);
   }
 
-  #revokeEnd(lease: Lease, deadline: number): Promise<void> {
+  #waitForRevoke(lease: Lease, deadline: number): Promise<void> {
     const ended = deferred<void>();
-    let waiting = this.#revokeEnds.get(lease);
-    if (waiting === undefined) this.#revokeEnds.set(lease, (waiting = new Set()));
+    let waiting = this.#revokeWaiters.get(lease);
+    if (waiting === undefined) this.#revokeWaiters.set(lease, (waiting = new Set()));
     waiting.add(ended.resolve);
-    return this.#within(ended.promise, deadline).finally(() => waiting.delete(ended.resolve));
+    return this.#withDeadline(ended.promise, deadline).finally(() => waiting.delete(ended.resolve));
   }
 
-  #revokeEnded(lease: Lease): void {
-    const waiting = this.#revokeEnds.get(lease);
+  #wakeRevokeWaiters(lease: Lease): void {
+    const waiting = this.#revokeWaiters.get(lease);
     if (waiting === undefined) return;
-    this.#revokeEnds.delete(lease);
+    this.#revokeWaiters.delete(lease);
     for (const end of waiting) end();
   }
 
   /** Rejects with `TIMEOUT` at the deadline, and with `STOPPED` when the member stops. */
-  #within<T>(promise: Promise<T>, deadline: number): Promise<T> {
+  #withDeadline<T>(promise: Promise<T>, deadline: number): Promise<T> {
     const { clock } = this.#o;
     return new Promise((resolve, reject) => {
       const end = (error: unknown): void => {
@@ -447,7 +450,7 @@ const byId = (a: Lease, b: Lease): number => (a.id < b.id ? -1 : 1);
 const byDeadline = (a: Lease, b: Lease): number => a.deadline - b.deadline || byId(a, b);
 
 /** Whether a retry may succeed. These requests are safe to retry. */
-function isTemporary(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   return (
     StoreError.is(error, "NOT_LEADER") ||
     StoreError.is(error, "NO_LEADER") ||

@@ -22,23 +22,23 @@ export async function recordOwnUrl(
   url: string,
   { disk, log, recorded: before, update }: OwnAddressOptions,
 ): Promise<void> {
-  const own = await readOwn(disk);
+  const own = await readOwnUrls(disk);
   // Directories of earlier versions do not have this file. Those versions recorded the address at every start.
   if (own !== undefined && !before.every((each) => own.includes(each))) {
     log.info({ recorded: before, own: url }, "an operator recorded another peer address for this member: it stays");
     return;
   }
   if (before.some((each) => isSameAddress(each, url))) {
-    if (own?.length !== before.length) await keepOwn(disk, before);
+    if (own?.length !== before.length) await writeOwnUrls(disk, before);
     return;
   }
   // Persist both, because this process may exit before the cluster has recorded the new one.
-  await keepOwn(disk, [...before, url]);
+  await writeOwnUrls(disk, [...before, url]);
   await update(url);
-  await keepOwn(disk, [url]);
+  await writeOwnUrls(disk, [url]);
 }
 
-async function readOwn(disk: Disk): Promise<readonly string[] | undefined> {
+async function readOwnUrls(disk: Disk): Promise<readonly string[] | undefined> {
   if (!(await disk.exists(FILE))) return undefined;
   const file = await disk.openFile(FILE, { create: false });
   try {
@@ -48,7 +48,7 @@ async function readOwn(disk: Disk): Promise<readonly string[] | undefined> {
   }
 }
 
-async function keepOwn(disk: Disk, urls: readonly string[]): Promise<void> {
+async function writeOwnUrls(disk: Disk, urls: readonly string[]): Promise<void> {
   const bytes = encodeUtf8(urls.join("\n"));
   const next = `${FILE}.new`;
   await disk.remove(next);

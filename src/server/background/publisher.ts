@@ -2,13 +2,13 @@
 import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
-import { THE_MEMBER } from "../../protocol/identity.ts";
-import type { Part } from "../../replica/observer.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Bootstrap } from "../../replica/options.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { recordOwnUrl } from "./own-address.ts";
 
-const ATTEMPT_MS = 5_000;
+const ATTEMPT_TIMEOUT_MS = 5_000;
 
 export interface PublisherOptions {
   readonly name: string;
@@ -25,7 +25,7 @@ export interface PublisherOptions {
   readonly clientUrls: () => readonly string[] | undefined;
 }
 
-export class Publisher implements Part {
+export class Publisher implements ReplicaObserver {
   readonly #o: PublisherOptions;
   #busy = false;
   #peerUrlSettled = false;
@@ -34,12 +34,12 @@ export class Publisher implements Part {
     this.#o = options;
   }
 
-  led(): void {
+  onRoleChange(): void {
     this.publish();
   }
 
   /** The first entry of the log may have replaced this member's record with the leader's version of it. */
-  termApplied(): void {
+  onTermApplied(): void {
     this.publish();
   }
 
@@ -50,20 +50,20 @@ export class Publisher implements Part {
     const { id } = replica;
     const mine = replica.machine.members().find((member) => member.id === id);
     if (mine === undefined) return;
-    const deadline = clock.now() + ATTEMPT_MS;
+    const deadline = clock.now() + ATTEMPT_TIMEOUT_MS;
     // A static cluster knows every peer address. A member that joins must record its own.
     const ownUrl = bootstrap.kind === "static" ? undefined : replica.peerUrl;
     if (ownUrl !== undefined && !this.#peerUrlSettled) {
       const settled = this.#recordPeerUrl(ownUrl, deadline).then(() => {
         this.#peerUrlSettled = true;
       });
-      this.#goOn(settled, 0);
+      this.#recheckAfter(settled, 0);
       return;
     }
     const urls = clientUrls();
     if (mine.name === name && (urls === undefined || urls.length === 0 || sameList(mine.clientUrls, urls))) return;
     if (urls !== undefined)
-      this.#goOn(replica.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
+      this.#recheckAfter(replica.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
   }
 
   /** Runs after the start until it has succeeded once. Later changes of the address come from an operator. */
@@ -82,13 +82,13 @@ export class Publisher implements Part {
           { kind: "memberUpdate", id, peerUrls: [url] },
           [{ action: "updateNode", id }],
           deadline,
-          THE_MEMBER,
+          SYSTEM_USER,
         ),
     });
   }
 
   /** After the attempt, checks again whether everything is published. */
-  #goOn(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatIntervalMs): void {
+  #recheckAfter(attempt: Promise<unknown>, afterMs: number = this.#o.heartbeatIntervalMs): void {
     this.#busy = true;
     const again = (ms: number) => (): void => {
       this.#busy = false;

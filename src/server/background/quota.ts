@@ -11,7 +11,7 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import { addedBy, ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { AlarmCommand } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
@@ -21,13 +21,13 @@ const DEFAULT_BYTES = 2 * 1024 ** 3;
 /** etcd warns above this size, because opening a member and sending snapshots take long. */
 const LARGE_BYTES = 8 * 1024 ** 3;
 /** How often a member checks the memory of its key index, and whether it has space again after an alarm. */
-const LOOK_MS = 1_000;
+const CHECK_INTERVAL_MS = 1_000;
 /**
  * The alarm is cleared when a tenth of the quota is free. With only a few free bytes, the next write would raise it
  * again.
  */
 const RELEASE_AT = 0.9;
-const PROPOSE_MS = 5_000;
+const PROPOSE_TIMEOUT_MS = 5_000;
 /** The share of the process's memory that the key index may use. */
 const KEYS_SHARE = 0.5;
 /** A warning is logged once, at this share of that limit. */
@@ -42,7 +42,7 @@ export function quotaOf(quotaBackendBytes: number): number {
   return quotaBackendBytes === 0 ? DEFAULT_BYTES : quotaBackendBytes;
 }
 
-export interface QuotaKeeperOptions {
+export interface QuotaEnforcerOptions {
   readonly clock: Clock;
   readonly log: Logger;
   /** 0: etcd's default of 2 GiB. Below 0: no quota. */
@@ -52,18 +52,18 @@ export interface QuotaKeeperOptions {
   readonly replica: Pick<Replica, "id" | "machine" | "usedBytes" | "propose">;
 }
 
-export class QuotaKeeper implements Part {
-  readonly #o: QuotaKeeperOptions;
+export class QuotaEnforcer implements ReplicaObserver {
+  readonly #o: QuotaEnforcerOptions;
   readonly #quota: number;
   readonly #keyQuota: number;
-  #keysAreMany = false;
+  #isIndexFull = false;
   #warned = false;
   #timer: Timer | undefined;
   /** An alarm proposal is in flight. */
   #proposing = false;
   #stopped = false;
 
-  constructor(options: QuotaKeeperOptions) {
+  constructor(options: QuotaEnforcerOptions) {
     const { quotaBackendBytes, memoryBytes = Infinity, log } = options;
     this.#o = options;
     this.#quota = quotaOf(quotaBackendBytes);
@@ -87,7 +87,7 @@ export class QuotaKeeper implements Part {
   }
 
   start(): void {
-    this.#timer = this.#o.clock.every(LOOK_MS, () => this.#look());
+    this.#timer = this.#o.clock.every(CHECK_INTERVAL_MS, () => this.#check());
   }
 
   stop(): void {
@@ -102,15 +102,15 @@ export class QuotaKeeper implements Part {
   admit(request: Request): void {
     const bytes = ruleOf(request, "adds");
     if (bytes === 0 || this.#o.replica.usedBytes + bytes < this.#quota) return;
-    this.#raise();
+    this.#raiseAlarm();
     throw new StoreError("NO_SPACE");
   }
 
   /** A write that takes the state above the quota succeeds. But it raises the alarm, so later writes are rejected. */
-  applied({ envelope, outcome }: Applied): void {
+  onApplied({ envelope, outcome }: Applied): void {
     if (envelope === undefined || !outcome.ok) return;
-    const hasNoRoom = this.#keysAreMany || this.#o.replica.usedBytes >= this.#quota;
-    if (hasNoRoom && addedBy(envelope.command) > 0) this.#raise();
+    const isOutOfSpace = this.#isIndexFull || this.#o.replica.usedBytes >= this.#quota;
+    if (isOutOfSpace && addedBy(envelope.command) > 0) this.#raiseAlarm();
   }
 
   /** The alarm of this member is active. */
@@ -119,7 +119,7 @@ export class QuotaKeeper implements Part {
   }
 
   /** If the proposal is lost, the next write that does not fit raises the alarm again. */
-  #raise(): void {
+  #raiseAlarm(): void {
     if (this.isFull || this.#proposing || this.#stopped) return;
     const { usedBytes, machine } = this.#o.replica;
     this.#o.log.warn(
@@ -134,12 +134,12 @@ export class QuotaKeeper implements Part {
     this.#propose("activate");
   }
 
-  #look(): void {
+  #check(): void {
     const { usedBytes, machine } = this.#o.replica;
     const { keyBytes } = machine.metrics;
     // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has cleared the
     // alarm, this one write is needed: a compaction removes deleted keys only after a later revision.
-    this.#keysAreMany = keyBytes >= this.#keyQuota;
+    this.#isIndexFull = keyBytes >= this.#keyQuota;
     if (this.isFull && usedBytes <= this.#quota * RELEASE_AT && keyBytes <= this.#keyQuota * RELEASE_AT) {
       this.#propose("deactivate");
     }
@@ -161,6 +161,8 @@ export class QuotaKeeper implements Part {
     const done = (): void => {
       this.#proposing = false;
     };
-    replica.propose({ kind: "alarm", action, member, alarm: "nospace" }, clock.now() + PROPOSE_MS).then(done, done);
+    replica
+      .propose({ kind: "alarm", action, member, alarm: "nospace" }, clock.now() + PROPOSE_TIMEOUT_MS)
+      .then(done, done);
   }
 }

@@ -8,34 +8,34 @@
  */
 import type { LogIndex, Term } from "../../base/ids.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 
 /** The number of samples per `clientIdleMs`. With more samples, sessions expire closer to that time. */
-const NOTES = 16;
+const SAMPLES = 16;
 /** The maximum number of clients in one entry. */
 const EXPIRIES_MAX = 1_000;
 
-export interface ClientSessionKeeperOptions {
+export interface SessionExpirerOptions {
   readonly clock: Clock;
   readonly clientIdleMs: number;
   readonly replica: Pick<Replica, "soft" | "machine" | "propose">;
 }
 
-export class ClientSessionKeeper implements Part {
-  readonly #o: ClientSessionKeeperOptions;
+export class SessionExpirer implements ReplicaObserver {
+  readonly #o: SessionExpirerOptions;
   #timer: Timer | undefined;
   /** The samples taken during this member's current term as the leader. */
-  #notes: { readonly at: number; readonly index: LogIndex }[] = [];
+  #samples: { readonly at: number; readonly index: LogIndex }[] = [];
   #term: Term | undefined;
   #proposing = false;
 
-  constructor(options: ClientSessionKeeperOptions) {
+  constructor(options: SessionExpirerOptions) {
     this.#o = options;
   }
 
   start(): void {
-    this.#timer = this.#o.clock.every(Math.max(1, this.#o.clientIdleMs / NOTES), () => this.#round());
+    this.#timer = this.#o.clock.every(Math.max(1, this.#o.clientIdleMs / SAMPLES), () => this.#round());
   }
 
   stop(): void {
@@ -51,26 +51,26 @@ export class ClientSessionKeeper implements Part {
     }
     if (this.#term !== term) {
       this.#term = term;
-      this.#notes = [];
+      this.#samples = [];
     }
     const now = clock.now();
-    this.#notes.push({ at: now, index: replica.machine.applied.index });
-    const old = this.#notes.findLastIndex(({ at }) => at <= now - clientIdleMs);
+    this.#samples.push({ at: now, index: replica.machine.applied.index });
+    const old = this.#samples.findLastIndex(({ at }) => at <= now - clientIdleMs);
     if (old < 0) return;
-    this.#notes = this.#notes.slice(old);
-    this.#expire(this.#notes[0]!.index, term);
+    this.#samples = this.#samples.slice(old);
+    this.#expire(this.#samples[0]!.index, term);
   }
 
-  #expire(silentSince: LogIndex, term: Term): void {
+  #expire(idleSince: LogIndex, term: Term): void {
     if (this.#proposing) return;
     const { replica } = this.#o;
-    const clients = replica.machine.clientSessions.silentSince(silentSince, EXPIRIES_MAX);
+    const clients = replica.machine.clientSessions.idleSince(idleSince, EXPIRIES_MAX);
     if (clients.length === 0) return;
     this.#proposing = true;
     const done = (): void => {
       this.#proposing = false;
     };
     // If the proposal is lost, the next round retries.
-    replica.propose({ kind: "clientExpire", term, clients }, Infinity, { onlyIn: term }).then(done, done);
+    replica.propose({ kind: "clientExpire", term, clients }, Infinity, { onlyInTerm: term }).then(done, done);
   }
 }

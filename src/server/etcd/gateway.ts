@@ -6,16 +6,16 @@
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { PartialMessage } from "../../protocol/etcd/framing.ts";
-import { ObjectEnds } from "../../protocol/etcd/json.ts";
+import { JsonObjectSplitter } from "../../protocol/etcd/json.ts";
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Headers, HttpExchange } from "../../transport/http-exchange.ts";
 import { requestCost } from "../../transport/memory-costs.ts";
-import { admitResponse, refusalFor } from "./errors.ts";
+import { admitResponse, grpcErrorForCaller } from "./errors.ts";
 import type { GrpcOptions } from "./grpc-server.ts";
 import {
-  type AnswerParts,
   type Caller,
+  type ChunkedResponse,
   type GrpcHandler,
   isStreaming,
   type ServerStream,
@@ -27,7 +27,7 @@ import { admitRequest, callerOf } from "./identity.ts";
 const PREFIX = /^\/v3(?:beta)?(\/[^?]*)/;
 
 /** The HTTP status for each gRPC status. All others map to 500. */
-const STATUS: Readonly<Record<number, number>> = {
+const HTTP_STATUS: Readonly<Record<number, number>> = {
   [GRPC.CANCELLED]: 499,
   [GRPC.INVALID_ARGUMENT]: 400,
   [GRPC.DEADLINE_EXCEEDED]: 504,
@@ -44,11 +44,11 @@ const STATUS: Readonly<Record<number, number>> = {
 };
 
 export class Gateway {
-  readonly #o: Omit<GrpcOptions, "meter">;
+  readonly #options: Omit<GrpcOptions, "meter">;
   readonly #byPath: ReadonlyMap<string, GrpcHandler>;
 
   constructor(options: Omit<GrpcOptions, "meter">) {
-    this.#o = options;
+    this.#options = options;
     this.#byPath = new Map(
       options.handlers.flatMap((handler) => handler.method.gateway.map((path) => [path, handler] as const)),
     );
@@ -68,24 +68,24 @@ export class Gateway {
       const handler = this.#byPath.get(PREFIX.exec(path)?.[1] ?? "");
       if (handler === undefined) throw new GrpcError(GRPC.NOT_FOUND, "Not Found");
       if (method !== "POST") {
-        refuse(exchange, new GrpcError(GRPC.UNIMPLEMENTED, "Method Not Allowed"), 405);
+        sendError(exchange, new GrpcError(GRPC.UNIMPLEMENTED, "Method Not Allowed"), 405);
         return;
       }
-      const caller = callerOf(exchange, this.#o.service, handler, true);
+      const caller = callerOf(exchange, this.#options.service, handler, true);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {
-      refuse(exchange, refusalFor(this.#o.service, exchange, error));
+      sendError(exchange, grpcErrorForCaller(this.#options.service, exchange, error));
     }
   }
 
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {
     const body = new PartialMessage(exchange.account);
-    let isGone = false;
-    let gone: AbortController | undefined;
+    let isAborted = false;
+    let cancellation: AbortController | undefined;
     const fail = (error: unknown, request?: Request): void => {
       body.drop();
-      refuse(exchange, refusalFor(this.#o.service, exchange, error, request));
+      sendError(exchange, grpcErrorForCaller(this.#options.service, exchange, error, request));
     };
     exchange.onData = (bytes) => {
       body.push(bytes);
@@ -97,26 +97,26 @@ export class Gateway {
       }
     };
     exchange.onEnd = () => {
-      const ask = async (): Promise<void> => {
+      const handleRequest = async (): Promise<void> => {
         // Many requests may have been admitted while none of them was complete.
         this.#admit(body, caller);
-        const bytes = body.length === 0 ? NOTHING : body.join();
+        const bytes = body.length === 0 ? EMPTY_OBJECT : body.join();
         body.drop();
         const request = handler.method.request.fromJson(bytes);
-        if (handler.isLong?.(request) === true) gone = new AbortController();
-        const own = handler.own?.(request);
+        if (handler.isLongRunning?.(request) === true) cancellation = new AbortController();
+        const own = handler.nativeRequest?.(request);
         const cost = requestCost(own, bytes.length);
         exchange.account.hold(cost);
         try {
-          const answer = await handler.answer(request, caller, gone?.signal);
-          if (isGone) return;
-          const parts = handler.inParts?.(answer);
+          const response = await handler.handle(request, caller, cancellation?.signal);
+          if (isAborted) return;
+          const parts = handler.inChunks?.(response);
           if (parts !== undefined) {
             admitResponse(exchange, own, parts.cost);
-            await this.#inParts(exchange, parts, () => isGone);
+            await this.#sendInChunks(exchange, parts, () => isAborted);
             return;
           }
-          const json = encodeUtf8(JSON.stringify(handler.method.response.toJson(answer)));
+          const json = encodeUtf8(JSON.stringify(handler.method.response.toJson(response)));
           admitResponse(exchange, own, json.length);
           respond(exchange, 200, json);
         } catch (error) {
@@ -125,12 +125,12 @@ export class Gateway {
           exchange.account.hold(-cost);
         }
       };
-      ask().catch(fail);
+      handleRequest().catch(fail);
     };
     exchange.onAbort = () => {
-      isGone = true;
+      isAborted = true;
       body.drop();
-      gone?.abort();
+      cancellation?.abort();
       exchange.onWritable();
     };
   }
@@ -139,19 +139,19 @@ export class Gateway {
    * Sends one chunk per event loop iteration, so that other calls are served meanwhile. Waits for slow clients
    * (backpressure).
    */
-  async #inParts(exchange: HttpExchange, parts: AnswerParts, isGone: () => boolean): Promise<void> {
+  async #sendInChunks(exchange: HttpExchange, parts: ChunkedResponse, isAborted: () => boolean): Promise<void> {
     exchange.respond(200, headersFor(exchange));
     exchange.account.hold(parts.cost);
     try {
       for (const part of parts.json()) {
         exchange.write(encodeUtf8(part));
-        await new Promise<void>((resolve) => this.#o.service.clock.defer(resolve));
-        while (!exchange.writable && !isGone()) {
+        await new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
+        while (!exchange.writable && !isAborted()) {
           await new Promise<void>((resolve) => {
             exchange.onWritable = resolve;
           });
         }
-        if (isGone()) return;
+        if (isAborted()) return;
       }
     } finally {
       exchange.account.hold(-parts.cost);
@@ -160,33 +160,33 @@ export class Gateway {
   }
 
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
-    let isOver = false;
-    let hasBegun = false;
-    const begun = new PartialMessage(exchange.account);
+    let isClosed = false;
+    let headersSent = false;
+    const pending = new PartialMessage(exchange.account);
     const begin = (status: number): void => {
-      if (!hasBegun) exchange.respond(status, headersFor(exchange));
-      hasBegun = true;
+      if (!headersSent) exchange.respond(status, headersFor(exchange));
+      headersSent = true;
     };
     // Write each response in one piece: some clients treat each chunk as a whole response.
     const write = (json: object): void => exchange.write(encodeUtf8(`${JSON.stringify(json)}\n`));
     const call: ServerStream<unknown> = {
       ...caller,
       get writable() {
-        return !isOver && exchange.writable;
+        return !isClosed && exchange.writable;
       },
-      send(answer) {
-        if (isOver) return;
+      send(response) {
+        if (isClosed) return;
         begin(200);
-        write({ result: handler.method.response.toJson(answer) });
+        write({ result: handler.method.response.toJson(response) });
       },
       end: (error) => {
-        if (isOver) return;
-        isOver = true;
-        begun.drop();
+        if (isClosed) return;
+        isClosed = true;
+        pending.drop();
         if (error !== undefined) {
-          const refusal = refusalFor(this.#o.service, exchange, originOf(error));
-          begin(statusOf(refusal));
-          write({ error: streamErrorOf(refusal) });
+          const rejection = grpcErrorForCaller(this.#options.service, exchange, originOf(error));
+          begin(statusOf(rejection));
+          write({ error: streamErrorOf(rejection) });
         }
         begin(200);
         exchange.end();
@@ -194,35 +194,35 @@ export class Gateway {
     };
     const serving = handler.open(call);
     const fail = (error: unknown): void => {
-      if (isOver) return;
+      if (isClosed) return;
       serving.cancelled();
       call.end(error);
     };
-    const ends = new ObjectEnds();
+    const ends = new JsonObjectSplitter();
     exchange.onData = (bytes) => {
       let at = 0;
       try {
-        for (let end = ends.next(bytes, at); end >= 0 && !isOver; end = ends.next(bytes, at)) {
-          begun.push(bytes.subarray(at, end));
-          this.#admit(begun, caller);
-          const request = begun.join();
-          begun.drop();
+        for (let end = ends.next(bytes, at); end >= 0 && !isClosed; end = ends.next(bytes, at)) {
+          pending.push(bytes.subarray(at, end));
+          this.#admit(pending, caller);
+          const request = pending.join();
+          pending.drop();
           at = end;
           serving.receive(handler.method.request.fromJson(request));
         }
-        if (!isOver && at < bytes.length) begun.push(bytes.subarray(at));
-        if (begun.length > 0) this.#admit(begun, caller);
+        if (!isClosed && at < bytes.length) pending.push(bytes.subarray(at));
+        if (pending.length > 0) this.#admit(pending, caller);
       } catch (error) {
         fail(error);
       }
       exchange.consumed(bytes.length);
     };
     exchange.onEnd = () => {
-      if (isOver) return;
+      if (isClosed) return;
       // An incomplete request is decoded only for the error that it throws.
       try {
-        const rest = begun.join();
-        begun.drop();
+        const rest = pending.join();
+        pending.drop();
         if (rest.some((byte) => byte > 0x20)) handler.method.request.fromJson(rest);
         serving.halfClosed();
       } catch (error) {
@@ -230,23 +230,23 @@ export class Gateway {
       }
     };
     exchange.onWritable = () => {
-      if (!isOver) serving.writable();
+      if (!isClosed) serving.writable();
     };
     exchange.onAbort = () => {
-      if (isOver) return;
-      isOver = true;
-      begun.drop();
+      if (isClosed) return;
+      isClosed = true;
+      pending.drop();
       serving.cancelled();
     };
   }
 
   #admit({ length }: PartialMessage, caller: Caller): void {
-    if (length > this.#o.maxMessageBytes) throw new StoreError("REQUEST_TOO_LARGE");
-    admitRequest(this.#o.service, caller, length);
+    if (length > this.#options.maxMessageBytes) throw new StoreError("REQUEST_TOO_LARGE");
+    admitRequest(this.#options.service, caller, length);
   }
 }
 
-const NOTHING = encodeUtf8("{}");
+const EMPTY_OBJECT = encodeUtf8("{}");
 
 /**
  * When authentication is enabled, a stream ends as if the connection were lost, so that clients authenticate and
@@ -280,17 +280,17 @@ function respond(exchange: HttpExchange, status: number, body: Uint8Array): void
 }
 
 function statusOf({ code }: GrpcError): number {
-  return STATUS[code] ?? 500;
+  return HTTP_STATUS[code] ?? 500;
 }
 
 /** The error message appears twice, because etcd has it in `error` up to 3.5, and only in `message` from 3.6 on. */
-function refuse(exchange: HttpExchange, refusal: GrpcError, status: number = statusOf(refusal)): void {
-  const { code, message } = refusal;
+function sendError(exchange: HttpExchange, rejection: GrpcError, status: number = statusOf(rejection)): void {
+  const { code, message } = rejection;
   respond(exchange, status, encodeUtf8(JSON.stringify({ error: message, code, message, details: [] })));
 }
 
-function streamErrorOf(refusal: GrpcError): object {
-  const { code, message } = refusal;
-  const status = statusOf(refusal);
+function streamErrorOf(rejection: GrpcError): object {
+  const { code, message } = rejection;
+  const status = statusOf(rejection);
   return { grpc_code: code, http_code: status, message, http_status: String(status), code, details: [] };
 }

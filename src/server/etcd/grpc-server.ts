@@ -2,20 +2,26 @@
 
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
-import { FRONT_BYTES, framed, frontOf, MessageDeframer, percentEncoded } from "../../protocol/etcd/framing.ts";
+import {
+  FRAME_PREFIX_BYTES,
+  framed,
+  framePrefix,
+  MessageDeframer,
+  percentEncoded,
+} from "../../protocol/etcd/framing.ts";
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Headers, HttpExchange } from "../../transport/http-exchange.ts";
 import { requestCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
-import { admitResponse, refusalFor } from "./errors.ts";
+import { admitResponse, grpcErrorForCaller } from "./errors.ts";
 import {
-  type AnswerParts,
   type Caller,
+  type ChunkedResponse,
   type GrpcHandler,
   isStreaming,
   type ServerStream,
-  type Serving,
+  type StreamHandler,
   type Streaming,
   type Unary,
 } from "./handlers.ts";
@@ -35,13 +41,13 @@ export interface GrpcOptions {
 }
 
 export class GrpcListener {
-  readonly #o: GrpcOptions;
+  readonly #options: GrpcOptions;
   readonly #byPath: ReadonlyMap<string, GrpcHandler>;
   /** Resolves when the previous large response has been sent. */
-  #gathering: Promise<void> = Promise.resolve();
+  #largeResponseQueue: Promise<void> = Promise.resolve();
 
   constructor(options: GrpcOptions) {
-    this.#o = options;
+    this.#options = options;
     this.#byPath = new Map(options.handlers.map((handler) => [handler.method.path, handler]));
   }
 
@@ -50,11 +56,11 @@ export class GrpcListener {
     try {
       const handler = this.#byPath.get(path);
       if (handler === undefined) throw this.#unknown(path);
-      const caller = callerOf(exchange, this.#o.service, handler, false);
+      const caller = callerOf(exchange, this.#options.service, handler, false);
       if (isStreaming(handler)) this.#stream(exchange, handler, caller);
       else this.#unary(exchange, handler, caller);
     } catch (error) {
-      refuse(exchange, refusalFor(this.#o.service, exchange, error));
+      sendError(exchange, grpcErrorForCaller(this.#options.service, exchange, error));
     }
   }
 
@@ -67,59 +73,59 @@ export class GrpcListener {
   }
 
   #deframer(caller: Caller): MessageDeframer {
-    const { service, maxMessageBytes } = this.#o;
+    const { service, maxMessageBytes } = this.#options;
     return new MessageDeframer(maxMessageBytes, caller.account, (length) => admitRequest(service, caller, length));
   }
 
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {
-    let isAsked = false;
-    let isGone = false;
-    let gone: AbortController | undefined;
+    let hasRequest = false;
+    let isAborted = false;
+    let cancellation: AbortController | undefined;
     let own: Request | undefined;
     const messages = this.#deframer(caller);
     const fail = (error: unknown, request?: Request): void =>
-      refuse(exchange, refusalFor(this.#o.service, exchange, error, request));
+      sendError(exchange, grpcErrorForCaller(this.#options.service, exchange, error, request));
     const send = (parts: readonly Uint8Array[]): void => {
       exchange.respond(200, HEADERS);
       for (const part of parts) this.#write(exchange, part);
       exchange.end(OK);
     };
-    const answer = (value: unknown): void => {
+    const respond = (value: unknown): void => {
       try {
-        const parts = handler.inParts?.(value);
+        const parts = handler.inChunks?.(value);
         if (parts === undefined) {
-          const message = framed(handler.method.response.encode(value, FRONT_BYTES));
+          const message = framed(handler.method.response.encode(value, FRAME_PREFIX_BYTES));
           // A write may have been applied. No client retries after this error.
-          if (message.length > exchange.roomBytes) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
+          if (message.length > exchange.capacityBytes) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
           admitResponse(exchange, own, message.length);
           send([message]);
         } else {
           admitResponse(exchange, own, parts.cost);
-          this.#gather(exchange, parts, () => isGone, send).catch(fail);
+          this.#encodeInChunks(exchange, parts, () => isAborted, send).catch(fail);
         }
       } catch (error) {
         fail(error);
       }
     };
-    const ask = (bytes: Uint8Array): void => {
-      if (isAsked) return;
-      isAsked = true;
+    const handleRequest = (bytes: Uint8Array): void => {
+      if (hasRequest) return;
+      hasRequest = true;
       const request = handler.method.request.decode(bytes);
-      own = handler.own?.(request);
+      own = handler.nativeRequest?.(request);
       try {
-        const now = handler.answerNow?.(request, caller);
+        const now = handler.handleNow?.(request, caller);
         if (now !== undefined) {
-          answer(now);
+          respond(now);
           return;
         }
-        if (handler.isLong?.(request) === true) gone = new AbortController();
-        const answering = handler.answer(request, caller, gone?.signal);
+        if (handler.isLongRunning?.(request) === true) cancellation = new AbortController();
+        const responding = handler.handle(request, caller, cancellation?.signal);
         const cost = requestCost(own, bytes.length);
         exchange.account.hold(cost);
-        answering.then(
+        responding.then(
           (value) => {
             exchange.account.hold(-cost);
-            if (!isGone) answer(value);
+            if (!isAborted) respond(value);
           },
           (error) => {
             exchange.account.hold(-cost);
@@ -132,19 +138,19 @@ export class GrpcListener {
     };
     exchange.onData = (bytes) => {
       // Ignore an error in the bytes after the request, because the request may already have been applied.
-      if (!isAsked) this.#take(messages, bytes, ask, (error) => own === undefined && fail(error));
+      if (!hasRequest) this.#deframe(messages, bytes, handleRequest, (error) => own === undefined && fail(error));
       // A unary call has only one request.
-      if (isAsked) messages.drop();
+      if (hasRequest) messages.drop();
       exchange.consumed(bytes.length);
     };
     exchange.onEnd = () => {
       messages.drop();
-      if (!isAsked) fail(new GrpcError(GRPC.INTERNAL, "grpc: a call without a message"));
+      if (!hasRequest) fail(new GrpcError(GRPC.INTERNAL, "grpc: a call without a message"));
     };
     exchange.onAbort = () => {
-      isGone = true;
+      isAborted = true;
       messages.drop();
-      gone?.abort();
+      cancellation?.abort();
     };
   }
 
@@ -152,103 +158,103 @@ export class GrpcListener {
    * Encodes a large response in chunks, and serves other calls in between. The message begins with its length, so it
    * can be sent only when all chunks are ready. Only one response is encoded at a time, to bound memory use.
    */
-  async #gather(
+  async #encodeInChunks(
     exchange: HttpExchange,
-    parts: AnswerParts,
-    isGone: () => boolean,
+    parts: ChunkedResponse,
+    isAborted: () => boolean,
     send: (parts: readonly Uint8Array[]) => void,
   ): Promise<void> {
-    const before = this.#gathering;
+    const before = this.#largeResponseQueue;
     const done = deferred<void>();
-    this.#gathering = done.promise;
-    const gathered: Uint8Array[] = [];
+    this.#largeResponseQueue = done.promise;
+    const chunks: Uint8Array[] = [];
     let length = 0;
     exchange.account.hold(parts.cost);
     try {
       await before;
       for (const part of parts.protobuf()) {
-        if (isGone()) return;
-        gathered.push(part);
+        if (isAborted()) return;
+        chunks.push(part);
         length += part.length;
-        await new Promise<void>((resolve) => this.#o.service.clock.defer(resolve));
+        await new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
       }
     } finally {
       exchange.account.hold(-parts.cost);
       done.resolve();
     }
     // Other large responses may still be queued on this connection.
-    if (FRONT_BYTES + length > exchange.roomBytes) throw new StoreError("TOO_MANY_REQUESTS");
-    send([frontOf(length), ...gathered]);
+    if (FRAME_PREFIX_BYTES + length > exchange.capacityBytes) throw new StoreError("TOO_MANY_REQUESTS");
+    send([framePrefix(length), ...chunks]);
   }
 
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
-    let isOver = false;
-    let hasBegun = false;
+    let isClosed = false;
+    let headersSent = false;
     const messages = this.#deframer(caller);
     const begin = (): void => {
-      if (!hasBegun) exchange.respond(200, HEADERS);
-      hasBegun = true;
+      if (!headersSent) exchange.respond(200, HEADERS);
+      headersSent = true;
     };
     const call: ServerStream<unknown> = {
       ...caller,
       get writable() {
-        return !isOver && exchange.writable;
+        return !isClosed && exchange.writable;
       },
       send: (value) => {
-        if (isOver) return;
+        if (isClosed) return;
         begin();
-        this.#write(exchange, framed(handler.method.response.encode(value, FRONT_BYTES)));
+        this.#write(exchange, framed(handler.method.response.encode(value, FRAME_PREFIX_BYTES)));
       },
       end: (error) => {
-        if (isOver) return;
-        isOver = true;
+        if (isClosed) return;
+        isClosed = true;
         messages.drop();
         begin();
-        exchange.end(error === undefined ? OK : trailersOf(refusalFor(this.#o.service, exchange, error)));
+        exchange.end(error === undefined ? OK : trailersOf(grpcErrorForCaller(this.#options.service, exchange, error)));
       },
     };
-    const serving: Serving<unknown> = handler.open(call);
+    const serving: StreamHandler<unknown> = handler.open(call);
     const fail = (error: unknown): void => {
-      if (isOver) return;
+      if (isClosed) return;
       serving.cancelled();
       call.end(error);
     };
     const receive = (message: Uint8Array): void => {
-      if (!isOver) serving.receive(handler.method.request.decode(message));
+      if (!isClosed) serving.receive(handler.method.request.decode(message));
     };
     exchange.onData = (bytes) => {
-      if (!isOver) this.#take(messages, bytes, receive, fail);
-      if (isOver) messages.drop();
+      if (!isClosed) this.#deframe(messages, bytes, receive, fail);
+      if (isClosed) messages.drop();
       exchange.consumed(bytes.length);
     };
     exchange.onEnd = () => {
-      if (!isOver) serving.halfClosed();
+      if (!isClosed) serving.halfClosed();
     };
     exchange.onWritable = () => {
-      if (!isOver) serving.writable();
+      if (!isClosed) serving.writable();
     };
     exchange.onAbort = () => {
-      if (isOver) return;
-      isOver = true;
+      if (isClosed) return;
+      isClosed = true;
       messages.drop();
       serving.cancelled();
     };
     // Some clients wait for the response headers before they send a request.
-    if (!isOver) begin();
+    if (!isClosed) begin();
   }
 
   #write(exchange: HttpExchange, part: Uint8Array): void {
-    this.#o.meter.sentBytes += part.length;
+    this.#options.meter.sentBytes += part.length;
     exchange.write(part);
   }
 
-  #take(
+  #deframe(
     messages: MessageDeframer,
     part: Uint8Array,
     onMessage: (bytes: Uint8Array) => void,
     fail: (error: unknown) => void,
   ): void {
-    this.#o.meter.receivedBytes += part.length;
+    this.#options.meter.receivedBytes += part.length;
     try {
       messages.push(part, onMessage);
     } catch (error) {
@@ -263,7 +269,7 @@ function trailersOf({ code, message }: GrpcError): Headers {
 }
 
 /** Sends the error as a Trailers-Only response. */
-function refuse(exchange: HttpExchange, refusal: GrpcError): void {
-  exchange.respond(200, { ...HEADERS, ...trailersOf(refusal) });
+function sendError(exchange: HttpExchange, rejection: GrpcError): void {
+  exchange.respond(200, { ...HEADERS, ...trailersOf(rejection) });
   exchange.end();
 }

@@ -25,43 +25,43 @@ export interface Caller {
 }
 
 /** A large response in chunks. Each chunk is encoded on demand. */
-export interface AnswerParts {
+export interface ChunkedResponse {
   /** The memory that the response takes until its last chunk is encoded. */
   readonly cost: number;
   protobuf(): Iterable<Uint8Array>;
   json(): Iterable<string>;
 }
 
-/** One request and one response. `signal` is set only if `isLong`. */
+/** One request and one response. `signal` is set only if `isLongRunning`. */
 export interface Unary<Q, A> {
   readonly method: Method<Q, A>;
   /**
-   * True if `answer` must be notified when the caller cancels. Other calls get no signal, because creating one costs
+   * True if `handle` must be notified when the caller cancels. Other calls get no signal, because creating one costs
    * more than a put.
    */
-  isLong?(request: Q): boolean;
-  answer(request: Q, caller: Caller, signal: AbortSignal | undefined): Promise<A>;
-  /** The fast path: the response, if it is available synchronously. After `undefined`, the listener calls `answer`. */
-  answerNow?(request: Q, caller: Caller): A | undefined;
+  isLongRunning?(request: Q): boolean;
+  handle(request: Q, caller: Caller, signal: AbortSignal | undefined): Promise<A>;
+  /** The fast path: the response, if it is available synchronously. After `undefined`, the listener calls `handle`. */
+  handleNow?(request: Q, caller: Caller): A | undefined;
   /** Defined for a large response. The listener encodes one chunk per event loop iteration. */
-  inParts?(answer: A): AnswerParts | undefined;
+  inChunks?(response: A): ChunkedResponse | undefined;
   /** The request in quorate's own form, if there is one. The gRPC status of an error depends on this request. */
-  own?(request: Q): Request;
+  nativeRequest?(request: Q): Request;
 }
 
-/** The caller's side of a stream. After `end` or `Serving.cancelled`, its methods do nothing. */
+/** The caller's side of a stream. After `end` or `StreamHandler.cancelled`, its methods do nothing. */
 export interface ServerStream<A> extends Caller {
   /**
-   * Backpressure: false if the caller reads too slowly. `Serving.writable()` is called when the caller can take more.
+   * Backpressure: false if the caller reads too slowly. `StreamHandler.writable()` is called when the caller can take more.
    */
   readonly writable: boolean;
-  send(answer: A): void;
+  send(response: A): void;
   /** Ends the stream, with an error or successfully. */
   end(error?: unknown): void;
 }
 
 /** The handler's side of a stream. */
-export interface Serving<Q> {
+export interface StreamHandler<Q> {
   receive(request: Q): void;
   /** The caller sends no more requests, but may still read responses. */
   halfClosed(): void;
@@ -73,7 +73,7 @@ export interface Serving<Q> {
 
 export interface Streaming<Q, A> {
   readonly method: Method<Q, A>;
-  open(call: ServerStream<A>): Serving<Q>;
+  open(call: ServerStream<A>): StreamHandler<Q>;
 }
 
 export type GrpcHandler<Q = unknown, A = unknown> = Unary<Q, A> | Streaming<Q, A>;
@@ -84,21 +84,21 @@ export const isStreaming = (handler: GrpcHandler): handler is Streaming<unknown,
  * Server streaming: one request and many responses. Each response is produced only when the caller has read enough of
  * the earlier ones.
  */
-export function streamed<Q, A>(
+export function serverStreaming<Q, A>(
   method: Method<Q, A>,
-  answers: (request: Q, caller: Caller, signal: AbortSignal) => AsyncGenerator<A, void, undefined>,
+  responses: (request: Q, caller: Caller, signal: AbortSignal) => AsyncGenerator<A, void, undefined>,
 ): Streaming<Q, A> {
   return {
     method,
     open(call) {
-      const gone = new AbortController();
-      let isAsked = false;
+      const cancellation = new AbortController();
+      let hasRequest = false;
       let resume = (): void => {};
       const run = async (request: Q): Promise<void> => {
-        for await (const answer of answers(request, call, gone.signal)) {
-          if (gone.signal.aborted) return;
-          call.send(answer);
-          while (!call.writable && !gone.signal.aborted) {
+        for await (const response of responses(request, call, cancellation.signal)) {
+          if (cancellation.signal.aborted) return;
+          call.send(response);
+          while (!call.writable && !cancellation.signal.aborted) {
             await new Promise<void>((resolve) => {
               resume = resolve;
             });
@@ -107,8 +107,8 @@ export function streamed<Q, A>(
       };
       return {
         receive(request) {
-          if (isAsked) return;
-          isAsked = true;
+          if (hasRequest) return;
+          hasRequest = true;
           run(request).then(
             () => call.end(),
             (error) => call.end(error),
@@ -117,7 +117,7 @@ export function streamed<Q, A>(
         halfClosed() {},
         writable: () => resume(),
         cancelled() {
-          gone.abort();
+          cancellation.abort();
           resume();
         },
       };

@@ -6,14 +6,14 @@
 import { messageOf } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
-import { THE_MEMBER } from "../../protocol/identity.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
 import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import {
-  type HttpAnswer,
   type HttpExchange,
-  sendAnswer,
+  type HttpResponse,
+  sendResponse,
   serveReads,
-  textAnswer,
+  textResponse,
 } from "../../transport/http-exchange.ts";
 import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
@@ -21,7 +21,7 @@ import type { Service } from "../service.ts";
 const TEXT = "text/plain; charset=utf-8";
 const JSON_TYPE = "application/json";
 /** How long `/health` waits for a leader, because a member that has just started does not know one yet. */
-const LEADER_MS = 500;
+const LEADER_WAIT_MS = 500;
 
 /** The active alarms, in upper case as in etcd's responses. */
 const alarmsOf = (service: Service): readonly string[] => service.alarms().map(({ alarm }) => alarm.toUpperCase());
@@ -33,22 +33,22 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
     throw new Error(`applying is stalled: a committed entry has waited for ${Math.round(applyLagMs / 1_000)} s`);
   }
   const key = Uint8Array.of(0);
-  await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, THE_MEMBER);
+  await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, SYSTEM_USER);
 }
 
 /**
  * Any client may scrape `/metrics`, and rendering takes milliseconds. So scrapes this close together share one
  * rendering.
  */
-const METRICS_MS = 20;
+const MIN_RENDER_INTERVAL_MS = 20;
 /** The memory that one of these requests takes while it waits. */
-const PAGE_COST = 4 * REQUEST_OVERHEAD;
+const HTTP_REQUEST_COST = 4 * REQUEST_OVERHEAD;
 
-export class HealthPages {
+export class HealthEndpoints {
   readonly #service: Service;
   readonly #counts: { healthy: number; unhealthy: number };
   /** Scrapes that wait for the next rendering of the metrics. */
-  #scrapes: ((answer: Promise<HttpAnswer>) => void)[] = [];
+  #scrapes: ((response: Promise<HttpResponse>) => void)[] = [];
   #isRendering = false;
   #nextRenderAt = 0;
 
@@ -60,25 +60,25 @@ export class HealthPages {
 
   serve(exchange: HttpExchange): void {
     const { account } = exchange;
-    if (!account.hasRoom(PAGE_COST)) {
-      sendAnswer(exchange, textAnswer(429, "too many requests\n"));
+    if (!account.hasCapacity(HTTP_REQUEST_COST)) {
+      sendResponse(exchange, textResponse(429, "too many requests\n"));
       return;
     }
     serveReads(exchange, async (path) => {
       // A probe may wait for a leader long after its caller has disconnected.
-      account.hold(PAGE_COST);
+      account.hold(HTTP_REQUEST_COST);
       try {
-        const answer = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthAnswer(path, this.#service));
-        if (/^\/health(\?|$)/.test(path)) this.#counts[answer.status === 200 ? "healthy" : "unhealthy"] += 1;
-        return answer;
+        const response = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthResponse(path, this.#service));
+        if (/^\/health(\?|$)/.test(path)) this.#counts[response.status === 200 ? "healthy" : "unhealthy"] += 1;
+        return response;
       } finally {
-        account.hold(-PAGE_COST);
+        account.hold(-HTTP_REQUEST_COST);
       }
     });
   }
 
   /** The metrics are never older than the request. */
-  #metrics(): Promise<HttpAnswer> {
+  #metrics(): Promise<HttpResponse> {
     return new Promise((resolve) => {
       this.#scrapes.push(resolve);
       if (!this.#isRendering) void this.#render();
@@ -93,13 +93,14 @@ export class HealthPages {
       if (waitMs > 0) await new Promise<void>((resolve) => clock.after(waitMs, resolve));
       const scrapes = this.#scrapes;
       this.#scrapes = [];
-      const begunAt = clock.now();
-      const answer = healthAnswer("/metrics", this.#service);
-      await answer.catch(() => {});
+      const startedAt = clock.now();
+      const response = healthResponse("/metrics", this.#service);
+      await response.catch(() => {});
       // With many watchers, rendering takes longer. Then the pause is longer too.
-      this.#nextRenderAt = clock.now() + Math.min(1_000, Math.max(METRICS_MS, 9 * (clock.now() - begunAt)));
+      this.#nextRenderAt =
+        clock.now() + Math.min(1_000, Math.max(MIN_RENDER_INTERVAL_MS, 9 * (clock.now() - startedAt)));
       for (const [i, resolve] of scrapes.entries()) {
-        resolve(answer);
+        resolve(response);
         // Yield regularly, because each response makes its own copy of the body.
         if (i % 16 === 15) await new Promise<void>((next) => clock.defer(next));
       }
@@ -108,12 +109,12 @@ export class HealthPages {
   }
 }
 
-export async function healthAnswer(path: string, service: Service): Promise<HttpAnswer> {
+export async function healthResponse(path: string, service: Service): Promise<HttpResponse> {
   const [route = "", query = ""] = path.split("?", 2);
   const parameters = new URLSearchParams(query);
   if (route === "/health") return health(parameters, service);
   if (route === "/metrics")
-    return { status: 200, contentType: "text/plain; version=0.0.4; charset=utf-8", body: await service.metricsPage() };
+    return { status: 200, contentType: "text/plain; version=0.0.4; charset=utf-8", body: await service.metricsText() };
   if (route === "/version") {
     // etcd's clients use these versions for feature detection.
     const release = { etcdserver: ETCD_VERSION, etcdcluster: ETCD_CLUSTER_VERSION, storage: ETCD_CLUSTER_VERSION };
@@ -121,10 +122,10 @@ export async function healthAnswer(path: string, service: Service): Promise<Http
   }
   const probe = /^\/(livez|readyz)(?:\/([a-z_]+))?$/.exec(route);
   if (probe === null) return { status: 404, contentType: TEXT, body: "404 page not found\n" };
-  return probeAnswer(probe[1] === "readyz", probe[2], parameters, service);
+  return probeResponse(probe[1] === "readyz", probe[2], parameters, service);
 }
 
-async function health(parameters: URLSearchParams, service: Service): Promise<HttpAnswer> {
+async function health(parameters: URLSearchParams, service: Service): Promise<HttpResponse> {
   const serializable = parameters.get("serializable") === "true";
   const excluded = new Set(parameters.getAll("exclude"));
   const alarm = alarmsOf(service).find((name) => !excluded.has(name));
@@ -132,7 +133,7 @@ async function health(parameters: URLSearchParams, service: Service): Promise<Ht
   if (reason === "") {
     const isLed = serializable || service.leader().member !== undefined;
     try {
-      await read(service, serializable, isLed ? undefined : LEADER_MS);
+      await read(service, serializable, isLed ? undefined : LEADER_WAIT_MS);
     } catch (error) {
       reason = isLed ? `RANGE ERROR:${messageOf(error)}` : "RAFT NO LEADER";
     }
@@ -142,12 +143,12 @@ async function health(parameters: URLSearchParams, service: Service): Promise<Ht
   return { status: 200, contentType: JSON_TYPE, body: JSON.stringify({ health: "true", reason }) };
 }
 
-async function probeAnswer(
+async function probeResponse(
   ready: boolean,
   only: string | undefined,
   parameters: URLSearchParams,
   service: Service,
-): Promise<HttpAnswer> {
+): Promise<HttpResponse> {
   const all = new Map([["serializable_read", () => read(service, true)]]);
   if (ready) {
     all.set("data_corruption", async () => {

@@ -1,7 +1,7 @@
 import { StoreError } from "../../base/errors.ts";
 import { timeoutOf } from "../../protocol/etcd/framing.ts";
 import { KEEP_ALIVE } from "../../protocol/etcd/messages.ts";
-import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
+import { ANONYMOUS, type Identity, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
 import type { HttpExchange, HttpRequest } from "../../transport/http-exchange.ts";
 import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
@@ -40,7 +40,7 @@ export function callerOf(
 export function admitRequest(service: Service, { identity, account, isKeepAlive }: Caller, length: number): void {
   if (length > UNAUTHENTICATED_REQUEST_BYTES && !service.isAuthenticated(identity)) throw unauthenticated(identity);
   if (isKeepAlive && length <= KEEP_ALIVE_BYTES && !account.isUnauthenticated) return;
-  if (!account.hasRoom(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
+  if (!account.hasCapacity(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
 }
 
 /**
@@ -49,5 +49,5 @@ export function admitRequest(service: Service, { identity, account, isKeepAlive 
  */
 function identityOf(token: string | undefined, { certificateName: name }: HttpRequest): Identity {
   if (token !== undefined) return { token: token.replace(/^Bearer /, ""), isForOneCall: true };
-  return name === undefined ? NOBODY : { name };
+  return name === undefined ? ANONYMOUS : { name };
 }

@@ -8,10 +8,10 @@ import type { HttpExchange } from "../../transport/http-exchange.ts";
 import type { Service } from "../service.ts";
 import { Gateway } from "./gateway.ts";
 import { GrpcListener } from "./grpc-server.ts";
-import { HealthPages } from "./http.ts";
+import { HealthEndpoints } from "./http.ts";
 import { Meter } from "./metrics-interceptor.ts";
 import { streamHandlers } from "./streams.ts";
-import { callHandlers } from "./unary.ts";
+import { unaryHandlers } from "./unary.ts";
 import { watchHandler } from "./watch.ts";
 
 export interface EtcdListenerOptions {
@@ -24,7 +24,7 @@ export interface EtcdListenerOptions {
 
 export class EtcdListener {
   readonly meter: Meter;
-  readonly #pages: HealthPages;
+  readonly #healthEndpoints: HealthEndpoints;
   readonly #isApiOn: boolean;
   readonly #grpc: GrpcListener;
   readonly #gateway: Gateway;
@@ -32,19 +32,19 @@ export class EtcdListener {
   constructor(service: Service, { clock, maxMessageBytes, etcdApi = true }: EtcdListenerOptions) {
     const meter = new Meter(clock);
     this.meter = meter;
-    this.#pages = new HealthPages(service, meter);
+    this.#healthEndpoints = new HealthEndpoints(service, meter);
     this.#isApiOn = etcdApi;
-    const all = [...callHandlers(service), ...streamHandlers(service), watchHandler(service)];
-    const handlers = all.map((handler) => meter.measured(handler));
+    const all = [...unaryHandlers(service), ...streamHandlers(service), watchHandler(service)];
+    const handlers = all.map((handler) => meter.instrument(handler));
     this.#grpc = new GrpcListener({ service, handlers, meter, maxMessageBytes });
     this.#gateway = new Gateway({ service, handlers, maxMessageBytes });
   }
 
   serve(exchange: HttpExchange): void {
     const { headers, path } = exchange.request;
-    if (!this.#isApiOn) this.#pages.serve(exchange);
+    if (!this.#isApiOn) this.#healthEndpoints.serve(exchange);
     else if (headers["content-type"]?.startsWith("application/grpc") === true) this.#grpc.serve(exchange);
     else if (Gateway.isFor(path)) this.#gateway.serve(exchange);
-    else this.#pages.serve(exchange);
+    else this.#healthEndpoints.serve(exchange);
   }
 }

@@ -6,7 +6,7 @@ import { Histogram } from "../../base/histogram.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallMetrics, ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
 import { KEEP_ALIVE, WATCH } from "../../protocol/etcd/messages.ts";
-import { GRPC, refusalOf } from "../../protocol/etcd/status.ts";
+import { GRPC, grpcErrorOf } from "../../protocol/etcd/status.ts";
 import {
   type Caller,
   type GrpcHandler,
@@ -17,7 +17,7 @@ import {
 } from "./handlers.ts";
 
 /** Limits the cardinality of the client version label. Clients may send any string, and Prometheus keeps them all. */
-const VERSIONS_MAX = 20;
+const MAX_VERSIONS = 20;
 /** Short, because a version stays in every page of `/metrics`. */
 const VERSION = /^\d{1,3}\.\d{1,3}$/;
 const UNKNOWN = "unknown";
@@ -42,11 +42,11 @@ export class Meter implements ListenerMetrics {
     this.#clock = clock;
   }
 
-  measured(handler: GrpcHandler): GrpcHandler {
+  instrument(handler: GrpcHandler): GrpcHandler {
     const { method } = handler;
     const [, service, name] = method.path.split("/");
-    const isTwoWay = method.path === WATCH.path || method.path === KEEP_ALIVE.path;
-    const type = isStreaming(handler) ? (isTwoWay ? "bidi_stream" : "server_stream") : "unary";
+    const isBidirectional = method.path === WATCH.path || method.path === KEEP_ALIVE.path;
+    const type = isStreaming(handler) ? (isBidirectional ? "bidi_stream" : "server_stream") : "unary";
     const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${type}"`;
     const call = { labels, started: 0, handled: Object.keys(GRPC).map(() => 0) };
     this.calls.push(call);
@@ -56,28 +56,28 @@ export class Meter implements ListenerMetrics {
   #unary(handler: Unary<unknown, unknown>, call: CallMetrics): GrpcHandler {
     return {
       ...handler,
-      answerNow: (request, caller) => {
-        const begunAt = this.#clock.now();
+      handleNow: (request, caller) => {
+        const startedAt = this.#clock.now();
         try {
-          const answer = handler.answerNow?.(request, caller);
-          if (answer === undefined) return undefined;
+          const response = handler.handleNow?.(request, caller);
+          if (response === undefined) return undefined;
           this.#begin(call, caller, "unary");
-          this.#end(call, begunAt, GRPC.OK);
-          return answer;
+          this.#end(call, startedAt, GRPC.OK);
+          return response;
         } catch {
-          // The listener now calls `answer`, which fails in the same way and counts the call.
+          // The listener now calls `handle`, which fails in the same way and counts the call.
           return undefined;
         }
       },
-      answer: (request, caller, signal) => {
-        const begunAt = this.#begin(call, caller, "unary");
-        const answering = handler.answer(request, caller, signal);
+      handle: (request, caller, signal) => {
+        const startedAt = this.#begin(call, caller, "unary");
+        const responding = handler.handle(request, caller, signal);
         // Record the completion without delaying the response.
-        answering.then(
-          () => this.#end(call, begunAt, GRPC.OK),
-          (error) => this.#end(call, begunAt, refusalOf(error, handler.own?.(request)).code),
+        responding.then(
+          () => this.#end(call, startedAt, GRPC.OK),
+          (error) => this.#end(call, startedAt, grpcErrorOf(error, handler.nativeRequest?.(request)).code),
         );
-        return answering;
+        return responding;
       },
     };
   }
@@ -86,19 +86,19 @@ export class Meter implements ListenerMetrics {
     return {
       ...handler,
       open: (to) => {
-        const begunAt = this.#begin(call, to, "stream");
-        let isOver = false;
-        const over = (code: number): void => {
-          if (!isOver) this.#end(call, begunAt, code);
-          isOver = true;
+        const startedAt = this.#begin(call, to, "stream");
+        let isClosed = false;
+        const recordEnd = (code: number): void => {
+          if (!isClosed) this.#end(call, startedAt, code);
+          isClosed = true;
         };
         const end: ServerStream<unknown>["end"] = (error) => {
-          over(error === undefined ? GRPC.OK : refusalOf(error).code);
+          recordEnd(error === undefined ? GRPC.OK : grpcErrorOf(error).code);
           to.end(error);
         };
         const serving = handler.open(Object.assign(Object.create(to) as ServerStream<unknown>, { end }));
         const cancelled = (): void => {
-          over(GRPC.CANCELLED);
+          recordEnd(GRPC.CANCELLED);
           serving.cancelled();
         };
         return Object.assign(Object.create(serving) as typeof serving, { cancelled });
@@ -114,14 +114,14 @@ export class Meter implements ListenerMetrics {
   }
 
   #newVersion(version: string): { unary: number; stream: number } {
-    if (this.requests.size >= VERSIONS_MAX || !VERSION.test(version)) return this.requests.get(UNKNOWN)!;
+    if (this.requests.size >= MAX_VERSIONS || !VERSION.test(version)) return this.requests.get(UNKNOWN)!;
     const counts = { unary: 0, stream: 0 };
     this.requests.set(version, counts);
     return counts;
   }
 
-  #end(call: CallMetrics, begunAt: number, code: number): void {
+  #end(call: CallMetrics, startedAt: number, code: number): void {
     call.handled[code]! += 1;
-    this.handling.observe((this.#clock.now() - begunAt) / 1_000, call.labels);
+    this.handling.observe((this.#clock.now() - startedAt) / 1_000, call.labels);
   }
 }

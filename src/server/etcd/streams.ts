@@ -9,13 +9,13 @@ import {
   KEEP_ALIVE,
   OBSERVE,
   RANGE_STREAM,
-  type RangePart,
+  type RangeChunk,
   SNAPSHOT,
   type SnapshotBlob,
 } from "../../protocol/etcd/messages.ts";
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import { ETCD_CLUSTER_VERSION } from "../../protocol/etcd/version.ts";
-import { THE_MEMBER } from "../../protocol/identity.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { LeaseKeepAliveRequest, RangeRequest, SnapshotRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response, ResultOf, SnapshotPartResult } from "../../protocol/responses.ts";
 import { SNAPSHOT_PAGE_BYTES } from "../../storage/snapshot-file.ts";
@@ -23,18 +23,18 @@ import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
 import { pagesOf } from "../../transport/pagination.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
-import { type Caller, type GrpcHandler, type Streaming, streamed } from "./handlers.ts";
+import { type Caller, type GrpcHandler, type Streaming, serverStreaming } from "./handlers.ts";
 import { healthOf } from "./unary.ts";
 
 /** The limit for keep-alive requests in flight on one stream. */
-const RENEWALS_MAX = 16_384;
+const MAX_INFLIGHT_RENEWALS = 16_384;
 
 /**
  * Calls `ended` when the member has been without a leader for too long, or stops. It opens a watch stream without
  * watchers, which ends in exactly these cases.
  */
 function untilLeaderless(service: Service, ended: (error: StoreError) => void): ServedWatch {
-  return service.watch({ writable: true, send() {}, ended }, { requireLeader: true }, THE_MEMBER);
+  return service.watch({ writable: true, send() {}, ended }, { requireLeader: true }, SYSTEM_USER);
 }
 
 function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response> {
@@ -42,7 +42,7 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
     method: KEEP_ALIVE,
     open(call) {
       let last: Promise<unknown> = Promise.resolve();
-      let underWay = 0;
+      let inFlight = 0;
       const end = (error?: unknown): void => {
         leader?.close();
         call.end(error);
@@ -52,8 +52,8 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
         call.requireLeader && service.isAuthenticated(call.identity) ? untilLeaderless(service, end) : undefined;
       return {
         receive(request) {
-          underWay += 1;
-          if (underWay > RENEWALS_MAX) {
+          inFlight += 1;
+          if (inFlight > MAX_INFLIGHT_RENEWALS) {
             end(new StoreError("TOO_MANY_REQUESTS"));
             return;
           }
@@ -63,7 +63,7 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
           renewing.then(release, release);
           // Responses are sent in request order. The first error ends the stream.
           last = Promise.all([last, renewing]).then(([, response]) => {
-            underWay -= 1;
+            inFlight -= 1;
             call.send(response);
           });
           last.catch(end);
@@ -76,12 +76,12 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
   };
 }
 
-async function* rangeParts(
+async function* rangeChunks(
   service: Service,
   request: RangeRequest,
   { timeoutMs, identity }: Caller,
   signal: AbortSignal,
-): AsyncGenerator<RangePart, void, undefined> {
+): AsyncGenerator<RangeChunk, void, undefined> {
   const { sortOrder, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
   const isByKey = (request.sortTarget ?? "key") === "key";
   if (sortOrder === "descend" || (sortOrder === "ascend" && !isByKey)) {
@@ -126,11 +126,11 @@ async function* snapshotBlobs(
   signal: AbortSignal,
 ): AsyncGenerator<SnapshotBlob, void, undefined> {
   const version = ETCD_CLUSTER_VERSION;
-  const ask = async (request: SnapshotRequest): Promise<SnapshotPartResult> =>
+  const fetchPart = async (request: SnapshotRequest): Promise<SnapshotPartResult> =>
     ((await service.handle(request, { timeoutMs, signal }, identity)) as Response<ResultOf<SnapshotRequest>>).result;
   const digest = sha256.create();
   let sent = 0;
-  let part = await ask({ kind: "snapshot" });
+  let part = await fetchPart({ kind: "snapshot" });
   const { session } = part;
   try {
     for (let number = 1; !part.isLast; number++) {
@@ -141,7 +141,7 @@ async function* snapshotBlobs(
         sent += blob.length;
         yield { remainingBytes: Math.max(1, estimatedBytes - sent), blob, version };
       }
-      part = await ask({ kind: "snapshot", session, part: number });
+      part = await fetchPart({ kind: "snapshot", session, part: number });
     }
   } finally {
     if (!part.isLast)
@@ -165,7 +165,7 @@ function observe(service: Service): Streaming<{ readonly name: Uint8Array }, unk
             if (event !== undefined) call.send({ header, kv: event.kv });
             return 0;
           },
-          hasRoom: () => call.writable,
+          hasCapacity: () => call.writable,
           ended: (error) => call.end(error),
         },
         { windowBytes: 1 },
@@ -184,9 +184,9 @@ export function streamHandlers(service: Service): readonly GrpcHandler[] {
   return [
     keepAlive(service),
     observe(service),
-    streamed(RANGE_STREAM, (request, caller, signal) => rangeParts(service, request, caller, signal)),
-    streamed(SNAPSHOT, (_, caller, signal) => snapshotBlobs(service, caller, signal)),
-    streamed(HEALTH_WATCH, async function* ({ service: name }, _, signal) {
+    serverStreaming(RANGE_STREAM, (request, caller, signal) => rangeChunks(service, request, caller, signal)),
+    serverStreaming(SNAPSHOT, (_, caller, signal) => snapshotBlobs(service, caller, signal)),
+    serverStreaming(HEALTH_WATCH, async function* ({ service: name }, _, signal) {
       yield { status: healthOf(service, name) };
       // Stay open until the caller cancels or the member stops.
       await new Promise<void>((resolve) => onceAborted(signal, resolve));

@@ -7,10 +7,10 @@ import {
   DOWNGRADE,
   HASH,
   HEALTH_CHECK,
-  isLongRange,
+  isLargeRange,
   type Method,
-  rangeInParts,
-  rangeJsonInParts,
+  rangeInChunks,
+  rangeJsonInChunks,
 } from "../../protocol/etcd/messages.ts";
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
@@ -19,7 +19,7 @@ import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import { rangeCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
-import type { AnswerParts, Caller, GrpcHandler, Unary } from "./handlers.ts";
+import type { Caller, ChunkedResponse, GrpcHandler, Unary } from "./handlers.ts";
 
 /** Requests that could keep running long after their caller has cancelled. */
 function isLong(request: Request): boolean {
@@ -41,60 +41,60 @@ function asEtcd(response: Response): Response {
   return { header, result: { ...result, version: ETCD_VERSION, ...more } };
 }
 
-function inParts({ header, result }: Response): AnswerParts | undefined {
-  if (result.kind !== "range" || !isLongRange(result)) return undefined;
+function inChunks({ header, result }: Response): ChunkedResponse | undefined {
+  if (result.kind !== "range" || !isLargeRange(result)) return undefined;
   const range = { header, result };
-  return { cost: rangeCost(result.kvs), protobuf: () => rangeInParts(range), json: () => rangeJsonInParts(range) };
+  return { cost: rangeCost(result.kvs), protobuf: () => rangeInChunks(range), json: () => rangeJsonInChunks(range) };
 }
 
-function called(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
+function unaryHandler(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
   return {
     method,
-    isLong,
-    answerNow: (request, { identity }) =>
-      request.kind === "range" ? service.answerNow(request, identity, false) : undefined,
-    async answer(request, { timeoutMs, identity, remote }, signal) {
+    isLongRunning: isLong,
+    handleNow: (request, { identity }) =>
+      request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
+    async handle(request, { timeoutMs, identity, remote }, signal) {
       return asEtcd(await service.handle(request, { timeoutMs, signal, remote }, identity));
     },
-    inParts,
-    own: (request) => request,
+    inChunks,
+    nativeRequest: (request) => request,
   };
 }
 
-export function callHandlers(service: Service): readonly GrpcHandler[] {
-  const ask = async (request: Request, { timeoutMs, identity }: Caller): Promise<Response<Result>> =>
+export function unaryHandlers(service: Service): readonly GrpcHandler[] {
+  const forward = async (request: Request, { timeoutMs, identity }: Caller): Promise<Response<Result>> =>
     service.handle(request, { timeoutMs }, identity);
-  const refused = (method: Method<object, object>, code: number, message: string): Unary<object, object> => ({
+  const alwaysReject = (method: Method<object, object>, code: number, message: string): Unary<object, object> => ({
     method,
-    answer: async () => {
+    handle: async () => {
       throw new GrpcError(code, message);
     },
   });
   const hash: Unary<object, unknown> = {
     method: HASH,
-    answer: async (_, caller) => {
-      const { header, result } = await ask({ kind: "hashKv" }, caller);
+    handle: async (_, caller) => {
+      const { header, result } = await forward({ kind: "hashKv" }, caller);
       if (result.kind !== "hashKv") throw new StoreError("INTERNAL");
       return { header, hash: result.hash };
     },
   };
   const health: Unary<{ readonly service: string }, unknown> = {
     method: HEALTH_CHECK,
-    answer: async ({ service: name }) => ({ status: healthOf(service, name) }),
+    handle: async ({ service: name }) => ({ status: healthOf(service, name) }),
   };
   const defragment: Unary<object, object> = {
     method: DEFRAGMENT,
-    answer: async (_, { identity }) => {
+    handle: async (_, { identity }) => {
       await service.reclaim(identity);
       return {};
     },
   };
   return [
-    ...Object.values(CALLS).map((method) => called(service, method as unknown as Method<Request, Response>)),
+    ...Object.values(CALLS).map((method) => unaryHandler(service, method as unknown as Method<Request, Response>)),
     defragment,
     hash,
     health,
-    refused(DOWNGRADE, GRPC.UNIMPLEMENTED, "quorate: a cluster's version cannot be lowered"),
+    alwaysReject(DOWNGRADE, GRPC.UNIMPLEMENTED, "quorate: a cluster's version cannot be lowered"),
   ];
 }
 

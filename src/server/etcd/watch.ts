@@ -11,7 +11,7 @@ import type { Caller, Streaming } from "./handlers.ts";
  * After a lost connection, some clients resume from the revision in the last header. Historical events come in batches,
  * so the header must have the revision of the last event, or the client would miss later ones.
  */
-function stamped(response: WireWatchResponse): WireWatchResponse {
+function withLastEventRevision(response: WireWatchResponse): WireWatchResponse {
   const { header, events } = response;
   const last = events.at(-1)?.kv.modRevision ?? header.revision;
   return last < header.revision ? { ...response, header: { ...header, revision: revision(last) } } : response;
@@ -30,7 +30,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
     method: WATCH,
     open(call) {
       /** The number of watchers that were requested and are not yet cancelled. */
-      let left = 0;
+      let activeWatchers = 0;
       /**
        * Watchers that a compaction has cancelled. If the client cancels one too, it gets a second `canceled` response.
        */
@@ -39,7 +39,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
       // A half-closed stream gets no more watchers. Some gateway clients ignore `canceled`, and wait for the end of the
       // stream.
       const endIfIdle = (): void => {
-        if (!call.isGateway || !isHalfClosed || left > 0) return;
+        if (!call.isGateway || !isHalfClosed || activeWatchers > 0) return;
         flow.close();
         call.end();
       };
@@ -55,15 +55,15 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
             return service.watch(outlet, options, call.identity);
           },
           deliver(response) {
-            call.send(stamped(response));
+            call.send(withLastEventRevision(response));
             if (response.canceled && !compacted.delete(response.watchId)) {
               if (response.compactRevision > 0) compacted.add(response.watchId);
-              left -= 1;
+              activeWatchers -= 1;
               endIfIdle();
             }
             return 0;
           },
-          hasRoom: () => call.writable,
+          hasCapacity: () => call.writable,
           ended: (error) => call.end(error),
         },
         { windowBytes: 1 },
@@ -72,7 +72,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
         receive(request) {
           if (request.kind === "ignored") return;
           if (request.kind === "create") {
-            left += 1;
+            activeWatchers += 1;
             // The decoder clamps all larger ids to this number, so several watchers would get the same id.
             if (Math.abs(request.watchId ?? 0) === Number.MAX_SAFE_INTEGER) {
               flow.close();

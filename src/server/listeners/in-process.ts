@@ -15,14 +15,14 @@ import {
   type WatchStream,
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
-import { ownResult } from "../../protocol/codec.ts";
+import { cloneResult } from "../../protocol/codec.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../protocol/responses.ts";
 import { type WireEvent, weightOf } from "../../protocol/watch.ts";
-import { WaitingCalls } from "../../transport/pending-calls.ts";
+import { PendingCalls } from "../../transport/pending-calls.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 
@@ -31,27 +31,27 @@ const MESSAGE_BYTES = 64;
 
 const CALLS_MAX = 1 << 16;
 
-type Answering = Pick<Service, "clock" | "stopped" | "answer" | "answerNow" | "watch">;
+type RequestHandler = Pick<Service, "clock" | "stopped" | "dispatch" | "handleNow" | "watch">;
 
 export class InProcessChannel implements Channel {
-  readonly #service: Answering;
+  readonly #service: RequestHandler;
   readonly #identity: Identity;
   /**
    * The controller signals to the member that the caller has given up. Only requests that wait for other clients have
    * one.
    */
-  readonly #calls: WaitingCalls<AbortController | undefined>;
+  readonly #calls: PendingCalls<AbortController | undefined>;
   readonly #watching = new Map<WatchFlow, WatchReceiver>();
   readonly #closed = deferred<void>();
   /** Many requests need no I/O here. A polling loop must not starve the member. */
   readonly #slice: TimeSlice;
   #isClosed = false;
 
-  constructor(service: Answering, identity: Identity) {
+  constructor(service: RequestHandler, identity: Identity) {
     this.#service = service;
     this.#identity = identity;
     this.#slice = TimeSlice.of(service.clock);
-    this.#calls = new WaitingCalls({
+    this.#calls = new PendingCalls({
       clock: service.clock,
       maxCalls: CALLS_MAX,
       maxBytes: Infinity,
@@ -71,10 +71,10 @@ export class InProcessChannel implements Channel {
       const call = this.#calls.add(request, options, 0, cancel, resolve, reject);
       this.#calls.sent(call);
       const given = cancel === undefined ? options : { ...options, signal: cancel.signal };
-      this.#service.answer(request, given, this.#identity, {
+      this.#service.dispatch(request, given, this.#identity, {
         resolve: (response) => {
           if (!this.#calls.end(call)) return;
-          const own = { header: ownHeader(response.header), result: copied(response.result) };
+          const own = { header: copyHeader(response.header), result: copyResult(response.result) };
           // A write has waited for the WAL, so the event loop has run.
           const mustYield = ruleOf(request, "changes") === "nothing" && this.#slice.isOver();
           resolve(mustYield ? this.#slice.next().then(() => own) : own);
@@ -88,11 +88,11 @@ export class InProcessChannel implements Channel {
     }) as Promise<Response<ResultOf<Q>>>;
   }
 
-  answerNow(request: RangeRequest): Response<RangeResult> | undefined {
+  handleNow(request: RangeRequest): Response<RangeResult> | undefined {
     if (this.#isClosed) throw closed();
     if (this.#slice.isOver()) return undefined;
-    const response = this.#service.answerNow(request, this.#identity, true);
-    return response === undefined ? undefined : { header: ownHeader(response.header), result: response.result };
+    const response = this.#service.handleNow(request, this.#identity, true);
+    return response === undefined ? undefined : { header: copyHeader(response.header), result: response.result };
   }
 
   watch(receiver: WatchReceiver, options: WatchStreamOptions = {}): WatchStream {
@@ -115,11 +115,11 @@ export class InProcessChannel implements Channel {
         deliver: (response) => {
           const bytes = response.events.reduce((sum, event) => sum + weightOf(event), MESSAGE_BYTES);
           // Copy the events, because the member's history uses the same bytes.
-          const events = response.events.map(ownEvent);
-          later(() => receiver.receive({ ...response, header: ownHeader(response.header), events }, bytes));
+          const events = response.events.map(copyEvent);
+          later(() => receiver.receive({ ...response, header: copyHeader(response.header), events }, bytes));
           return bytes;
         },
-        hasRoom: () => true,
+        hasCapacity: () => true,
         ended: (error) =>
           later(() => {
             this.#watching.delete(flow);
@@ -157,34 +157,34 @@ export class InProcessChannel implements Channel {
 const closed = (): StoreError => new StoreError("CANCELLED", { message: CLOSED });
 
 /** Lists each field, because a spread costs ten times as much. */
-function ownHeader({ clusterId, memberId, revision, raftTerm }: ResponseHeader): ResponseHeader {
+function copyHeader({ clusterId, memberId, revision, raftTerm }: ResponseHeader): ResponseHeader {
   return new Header(clusterId, memberId, revision, raftTerm);
 }
 
 /** The result shares its bytes and lists with the member's state. The common kinds are copied by hand, all others are encoded and decoded. */
-function copied<R extends Result>(result: R): R {
+function copyResult<R extends Result>(result: R): R {
   switch (result.kind) {
     case "range":
-      return { ...result, kvs: result.kvs.map(ownKeyValue) };
+      return { ...result, kvs: result.kvs.map(copyKeyValue) };
     case "put":
-      return result.prevKv === undefined ? result : { ...result, prevKv: ownKeyValue(result.prevKv) };
+      return result.prevKv === undefined ? result : { ...result, prevKv: copyKeyValue(result.prevKv) };
     case "deleteRange":
-      return { ...result, prevKvs: result.prevKvs.map(ownKeyValue) };
+      return { ...result, prevKvs: result.prevKvs.map(copyKeyValue) };
     case "txn":
-      return { ...result, results: result.results.map(copied) };
+      return { ...result, results: result.results.map(copyResult) };
     default:
-      return ownResult(result);
+      return cloneResult(result);
   }
 }
 
-function ownEvent(event: WireEvent): WireEvent {
+function copyEvent(event: WireEvent): WireEvent {
   const { kv, prevKv } = event;
   return prevKv === undefined
-    ? { ...event, kv: ownKeyValue(kv) }
-    : { ...event, kv: ownKeyValue(kv), prevKv: ownKeyValue(prevKv) };
+    ? { ...event, kv: copyKeyValue(kv) }
+    : { ...event, kv: copyKeyValue(kv), prevKv: copyKeyValue(prevKv) };
 }
 
-function ownKeyValue(kv: KeyValue): KeyValue {
+function copyKeyValue(kv: KeyValue): KeyValue {
   const { key, createRevision, modRevision, version, value, lease } = kv;
   return { key: copyBytes(key), createRevision, modRevision, version, value: copyBytes(value), lease };
 }

@@ -6,11 +6,11 @@ import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Network } from "../../transport/network.ts";
 import { EtcdListener } from "../etcd/listener.ts";
 import type { Service } from "../service.ts";
-import { PageDoor, type PageOptions } from "./ui.ts";
+import { UiEndpoint, type UiOptions } from "./ui.ts";
 import { ClientListener } from "./websocket.ts";
 
 /** Without `listenClientUrl` the member serves only its own process. */
-export interface ListenersOptions extends PageOptions {
+export interface ListenersOptions extends UiOptions {
   readonly clock: Clock;
   readonly network: Network;
   readonly maxMessageBytes: number;
@@ -42,7 +42,7 @@ export class Listeners {
     const { network, listenClientUrl: url, advertiseClientUrl, allowedOrigins = [], maxMessageBytes } = this.#o;
     if (url === undefined) return;
     const service = this.#service;
-    const page = new PageDoor(service, this.#o);
+    const page = new UiEndpoint(service, this.#o);
     this.#listener = new ClientListener(service, {
       network,
       url,

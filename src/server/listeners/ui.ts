@@ -6,19 +6,19 @@
 import { decodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
-import type { PageFile } from "../../platform/world.ts";
+import type { UiFile } from "../../platform/world.ts";
 import type { Identity } from "../../protocol/identity.ts";
-import { PAGE_MODES, ruleOf, type UiMode } from "../../protocol/request-table.ts";
+import { ruleOf, UI_MODES, type UiMode } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import { isLoopback, parseAddress } from "../../transport/address.ts";
-import { type HttpExchange, sendAnswer, textAnswer } from "../../transport/http-exchange.ts";
+import { type HttpExchange, sendResponse, textResponse } from "../../transport/http-exchange.ts";
 import type { BrowserRequest } from "../../transport/network.ts";
 import type { Service } from "../service.ts";
 
-export interface PageOptions {
+export interface UiOptions {
   /** Default: "edit" if the member listens on a loopback address, else "read". */
   readonly ui?: UiMode | undefined;
-  readonly loadPage?: (() => Promise<PageFile | undefined>) | undefined;
+  readonly loadUi?: (() => Promise<UiFile | undefined>) | undefined;
   readonly listenClientUrl?: string | undefined;
   readonly advertiseClientUrl?: string | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
@@ -32,7 +32,7 @@ export interface PageOptions {
  * A proxy may check the decoded path, but forward the encoded one. So decode the path here too, and match `ui` anywhere
  * in it.
  */
-function isOfPage(path: string): boolean {
+function isUiPath(path: string): boolean {
   // A fast path for the calls of etcd's clients, which pass through here too.
   if (!/ui|%/i.test(path)) return false;
   const [route = ""] = path.split("?", 1);
@@ -43,18 +43,18 @@ function isOfPage(path: string): boolean {
   }
 }
 
-/** The part of a member that `PageDoor` uses. */
-export type PageHost = Pick<Service, "members" | "userName" | "log">;
+/** The part of a member that `UiEndpoint` uses. */
+export type UiHost = Pick<Service, "members" | "userName" | "log">;
 
-export class PageDoor {
-  readonly #service: PageHost;
-  readonly #o: PageOptions;
+export class UiEndpoint {
+  readonly #service: UiHost;
+  readonly #options: UiOptions;
   readonly #mode: UiMode;
-  #file: Promise<PageFile | undefined> | undefined;
+  #file: Promise<UiFile | undefined> | undefined;
 
-  constructor(service: PageHost, options: PageOptions) {
+  constructor(service: UiHost, options: UiOptions) {
     this.#service = service;
-    this.#o = options;
+    this.#options = options;
     const { listenClientUrl } = options;
     const isOpen = listenClientUrl !== undefined && !isLoopback(parseAddress(listenClientUrl).host);
     this.#mode = options.ui ?? (isOpen ? "read" : "edit");
@@ -65,10 +65,10 @@ export class PageDoor {
    * requests from untrusted sites. But an attacker can point their own host name at this member (DNS rebinding). So the
    * host name must also be known here.
    */
-  readonly judge = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
-    if (!isOfPage(path)) return undefined;
+  readonly checkOrigin = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
+    if (!isUiPath(path)) return undefined;
     if (this.#mode === "off") return "this member serves no page";
-    const { allowedOrigins = [] } = this.#o;
+    const { allowedOrigins = [] } = this.#options;
     if (origin !== undefined && allowedOrigins.includes(origin)) return true;
     if (origin !== undefined && origin !== `${secure ? "https" : "http"}://${host}`)
       return "this origin is not allowed";
@@ -80,7 +80,7 @@ export class PageDoor {
     const name = host.replace(/:\d*$/, "").toLowerCase();
     // DNS cannot rebind these names. Browsers parse a name that ends in a number as an IPv4 address.
     if (/^(\d+(\.\d+){3}|\[.*\]|localhost)$/.test(name)) return true;
-    const { advertiseClientUrl, listenClientUrl, allowedOrigins = [] } = this.#o;
+    const { advertiseClientUrl, listenClientUrl, allowedOrigins = [] } = this.#options;
     const urls = this.#service.members().flatMap(({ clientUrls }) => clientUrls);
     return [...urls, advertiseClientUrl, listenClientUrl, ...allowedOrigins].some((url) => url && hostOf(url) === name);
   };
@@ -88,18 +88,18 @@ export class PageDoor {
   /** Returns false if the request is not for the web UI. */
   serve(exchange: HttpExchange): boolean {
     const { path, method } = exchange.request;
-    if (!isOfPage(path)) return false;
+    if (!isUiPath(path)) return false;
     const [route = ""] = path.split("?", 1);
     if (method !== "GET" && method !== "HEAD") {
-      sendAnswer(exchange, textAnswer(405, "method not allowed\n"), { allow: "GET, HEAD" });
+      sendResponse(exchange, textResponse(405, "method not allowed\n"), { allow: "GET, HEAD" });
     } else if (route.endsWith("/ui")) {
       // A relative redirect, because a proxy may have stripped a prefix of the path.
-      sendAnswer(exchange, textAnswer(308, ""), { location: "ui/" });
+      sendResponse(exchange, textResponse(308, ""), { location: "ui/" });
     } else if (!route.endsWith("/ui/")) {
-      sendAnswer(exchange, textAnswer(404, "not found\n"));
+      sendResponse(exchange, textResponse(404, "not found\n"));
     } else {
-      this.#file ??= this.#o.loadPage?.() ?? Promise.resolve(undefined);
-      void this.#file.then((file) => sendPage(exchange, file, this.#mode, this.#o));
+      this.#file ??= this.#options.loadUi?.() ?? Promise.resolve(undefined);
+      void this.#file.then((file) => sendUiFile(exchange, file, this.#mode, this.#options));
     }
     return true;
   }
@@ -107,16 +107,16 @@ export class PageDoor {
   /**
    * Returns the permission check for requests from the web UI, or `undefined` if the connection does not come from it.
    */
-  guard(connection: { readonly path?: string | undefined; readonly remote: string }): PageGuard | undefined {
-    if (connection.path === undefined || !isOfPage(connection.path)) return undefined;
+  guard(connection: { readonly path?: string | undefined; readonly remote: string }): UiGuard | undefined {
+    if (connection.path === undefined || !isUiPath(connection.path)) return undefined;
     return (request, identity, isAuthenticated = true) => {
-      const need = request === "watch" ? "read" : ruleOf(request, "page");
-      if (need === "never" || PAGE_MODES.indexOf(need) > PAGE_MODES.indexOf(this.#mode)) {
+      const requiredMode = request === "watch" ? "read" : ruleOf(request, "ui");
+      if (requiredMode === "never" || UI_MODES.indexOf(requiredMode) > UI_MODES.indexOf(this.#mode)) {
         const message = `quorate: the page may not do this here: the member's option "ui" is "${this.#mode}"`;
         throw new StoreError("PERMISSION_DENIED", { message });
       }
       // An unauthenticated caller changes nothing, and must not flood the log.
-      if (request === "watch" || need !== "edit" || !isAuthenticated) return;
+      if (request === "watch" || requiredMode !== "edit" || !isAuthenticated) return;
       const { kind } = request;
       const user = this.#service.userName(identity);
       this.#service.log.info({ remote: connection.remote, user, kind, keys: keysOf(request) }, "a change by the page");
@@ -125,11 +125,11 @@ export class PageDoor {
 }
 
 /** Throws `PERMISSION_DENIED`. */
-export type PageGuard = (request: Request | "watch", identity: Identity, isAuthenticated?: boolean) => void;
+export type UiGuard = (request: Request | "watch", identity: Identity, isAuthenticated?: boolean) => void;
 
-function sendPage(exchange: HttpExchange, file: PageFile | undefined, mode: UiMode, options: PageOptions): void {
+function sendUiFile(exchange: HttpExchange, file: UiFile | undefined, mode: UiMode, options: UiOptions): void {
   if (file === undefined) {
-    sendAnswer(exchange, textAnswer(404, "this build of quorate has no page\n"));
+    sendResponse(exchange, textResponse(404, "this build of quorate has no page\n"));
     return;
   }
   // Browsers accept gzip, but `curl` without `--compressed` does not.

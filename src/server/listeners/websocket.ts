@@ -19,7 +19,7 @@ import {
   SharedEvents,
   type Stamp,
 } from "../../protocol/codec.ts";
-import { type Identity, NOBODY, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
+import { ANONYMOUS, type Identity, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
@@ -44,24 +44,24 @@ import type { HttpExchange } from "../../transport/http-exchange.ts";
 import { type MemoryAccount, type MemoryBudget, unlimitedAccount } from "../../transport/memory-budget.ts";
 import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD, requestCost } from "../../transport/memory-costs.ts";
 import type { Connection, Listener, Network } from "../../transport/network.ts";
-import { RefusalLog } from "../../transport/rejection-log.ts";
+import { RejectionLog } from "../../transport/rejection-log.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
-import type { PageDoor, PageGuard } from "./ui.ts";
+import type { UiEndpoint, UiGuard } from "./ui.ts";
 
 /** The part of a member that its clients' connections use. */
 export type SocketHost = Pick<
   Service,
   | "id"
   | "clusterId"
-  | "begun"
+  | "bootstrapped"
   | "clock"
   | "log"
   | "leader"
   | "isWithoutLeader"
   | "onLeader"
-  | "answer"
-  | "answerNow"
+  | "dispatch"
+  | "handleNow"
   | "watch"
 > &
   // If absent, the host does no authentication itself.
@@ -78,7 +78,7 @@ export interface ClientListenerOptions {
   /** See `ListenOptions`. */
   readonly http2?: boolean | undefined;
   /** The member's web UI. Default: none. */
-  readonly page?: PageDoor | undefined;
+  readonly page?: UiEndpoint | undefined;
   /** Receives HTTP requests that are not WebSocket upgrades. Default: they get 404. */
   readonly onRequest?: (exchange: HttpExchange) => void;
   /** The maximum number of requests in flight per connection. Default 16,384. */
@@ -89,7 +89,7 @@ export interface ClientListenerOptions {
    * Backpressure: if this many bytes are waiting for the client to read them, further requests are rejected. Default 16
    * MiB.
    */
-  readonly refuseBacklogBytes?: number | undefined;
+  readonly rejectBacklogBytes?: number | undefined;
   /**
    * If this many bytes are waiting for the client to read them, the next response closes the connection. Default 256
    * MiB.
@@ -105,18 +105,18 @@ interface Limits {
   readonly maxMessageBytes: number;
   readonly maxCalls: number;
   readonly maxCallBytes: number;
-  readonly refuseBacklogBytes: number;
+  readonly rejectBacklogBytes: number;
   readonly maxBacklogBytes: number;
-  readonly handshakeBeats: number;
-  readonly idleBeats: number;
+  readonly handshakeTicks: number;
+  readonly idleTicks: number;
 }
 
-const BEAT_MS = 500;
+const TICK_MS = 500;
 /**
  * A client that connects before the cluster is bootstrapped gets the reason after this many ticks, which is before it
  * gives up.
  */
-const EARLY_BEATS = 2;
+const EARLY_TICKS = 2;
 /** If this many bytes are queued for sending, watch streams pause for `WATCH_RETRY_MS`. */
 const WATCH_BACKLOG_BYTES = 1 << 20;
 const WATCH_RETRY_MS = 5;
@@ -124,9 +124,9 @@ const WATCH_RETRY_MS = 5;
  * If a member has had no leader for a long time, each call that needs one gets only this timeout. The member is
  * probably partitioned, and the client still has time to try another one.
  */
-const CUT_OFF_MS = 100;
+const LEADERLESS_TIMEOUT_MS = 100;
 /** The maximum message size before the hello, so that an untrusted client takes little memory. */
-const GREETING_BYTES_MAX = 4_096;
+const HELLO_BYTES_MAX = 4_096;
 /**
  * The maximum number of messages in a frame, which is handled in one event loop iteration. A client's frame of
  * `FRAME_BYTES` has fewer.
@@ -139,7 +139,7 @@ const TOKEN_WEIGHT = 16 * UNAUTHENTICATED_WEIGHT;
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
 /** File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. */
-export const NOT_FOR_CLIENTS = 56;
+export const RESERVED_FDS = 56;
 
 export class ClientListener {
   readonly #service: SocketHost;
@@ -148,23 +148,23 @@ export class ClientListener {
   readonly #sessions = new Set<SocketSession>();
   /** All connections share the encoded events, because many clients watch the same key. */
   readonly #sharedEvents = new SharedEvents();
-  readonly #refusals: RefusalLog;
+  readonly #rejections: RejectionLog;
   #listener: Listener | undefined;
-  #beat: Timer | undefined;
+  #ticker: Timer | undefined;
   #closed = false;
 
   constructor(service: SocketHost, options: ClientListenerOptions) {
     this.#service = service;
     this.#o = options;
-    this.#refusals = new RefusalLog(service.log, service.clock);
+    this.#rejections = new RejectionLog(service.log, service.clock);
     this.#limits = {
       maxMessageBytes: options.maxFrameBytes,
       maxCalls: options.maxCalls ?? 16_384,
       maxCallBytes: options.maxCallBytes ?? 64 << 20,
-      refuseBacklogBytes: options.refuseBacklogBytes ?? 16 << 20,
+      rejectBacklogBytes: options.rejectBacklogBytes ?? 16 << 20,
       maxBacklogBytes: options.maxBacklogBytes ?? 256 << 20,
-      handshakeBeats: Math.ceil((options.handshakeMs ?? 5_000) / BEAT_MS),
-      idleBeats: Math.ceil((options.idleMs ?? 30_000) / BEAT_MS),
+      handshakeTicks: Math.ceil((options.handshakeMs ?? 5_000) / TICK_MS),
+      idleTicks: Math.ceil((options.idleMs ?? 30_000) / TICK_MS),
     };
     service.onLeader(() => {
       for (const session of this.#sessions) session.announceLeader();
@@ -183,11 +183,11 @@ export class ClientListener {
       maxFrameBytes,
       budget,
       http2,
-      untrustedBytes: GREETING_BYTES_MAX,
-      sparesDescriptors: NOT_FOR_CLIENTS,
+      untrustedBytes: HELLO_BYTES_MAX,
+      reservedFds: RESERVED_FDS,
       allowedOrigins,
       isOurHost: page?.isOurHost,
-      judgePage: page?.judge,
+      checkUiRequest: page?.checkOrigin,
       onConnection: (connection) => this.#onConnection(connection),
       ...(onRequest === undefined ? {} : { onRequest }),
     });
@@ -196,9 +196,9 @@ export class ClientListener {
       throw new StoreError("STOPPED");
     }
     this.#listener = listener;
-    this.#beat = this.#service.clock.every(BEAT_MS, () => {
-      for (const session of this.#sessions) session.beat();
-      this.#sharedEvents.forget();
+    this.#ticker = this.#service.clock.every(TICK_MS, () => {
+      for (const session of this.#sessions) session.tick();
+      this.#sharedEvents.clear();
     });
     return listener.url;
   }
@@ -206,7 +206,7 @@ export class ClientListener {
   /** Sends the responses that are ready, then closes every connection. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true;
-    this.#beat?.cancel();
+    this.#ticker?.cancel();
     for (const session of [...this.#sessions]) session.close("the server stops");
     await this.#listener?.close();
   }
@@ -222,7 +222,7 @@ export class ClientListener {
       this.#service,
       this.#limits,
       this.#sharedEvents,
-      this.#refusals,
+      this.#rejections,
       guard,
       () => this.#sessions.delete(session),
     );
@@ -231,7 +231,7 @@ export class ClientListener {
 }
 
 /** A request in flight. The service calls it directly, because a promise would be a large part of a put's cost. */
-class OpenRequest implements Waiter<Response> {
+class InflightRequest implements Waiter<Response> {
   readonly number: number;
   readonly size: number;
   /** The memory charged to the connection's account for this request. */
@@ -269,18 +269,18 @@ class SocketSession {
   readonly #limits: Limits;
   readonly #sharedEvents: SharedEvents;
   readonly #account: MemoryAccount;
-  readonly #refusals: RefusalLog;
-  readonly #guard: PageGuard | undefined;
+  readonly #rejections: RejectionLog;
+  readonly #guard: UiGuard | undefined;
   readonly #ended: () => void;
   #stamp!: Stamp;
   /** Not a `NumberMap`: the client chooses the numbers, and some numbers would make such a map slow. */
-  readonly #calls = new Map<number, OpenRequest>();
+  readonly #calls = new Map<number, InflightRequest>();
   readonly #flows = new Map<number, WatchFlow>();
   /** Watch streams that are paused until the client has read more. */
   #blocked = new Set<number>();
   #retry: Timer | undefined;
   #callBytes = 0;
-  #greeted = false;
+  #isHandshakeDone = false;
   #knowsLeader = false;
   /** The client connected before the cluster was bootstrapped. */
   #isEarly = false;
@@ -290,7 +290,7 @@ class SocketSession {
   #frameWeight = 0;
   /** The bytes of the unauthenticated calls so far in this frame. */
   #unauthenticatedBytes = 0;
-  #silentBeats = 0;
+  #idleTicks = 0;
   /** The identity that the client has authenticated as. */
   #identity: Identity;
   #writer: FrameWriter | undefined;
@@ -302,15 +302,15 @@ class SocketSession {
     service: SocketHost,
     limits: Limits,
     sharedEvents: SharedEvents,
-    refusals: RefusalLog,
-    guard: PageGuard | undefined,
+    rejections: RejectionLog,
+    guard: UiGuard | undefined,
     ended: () => void,
   ) {
     this.#guard = guard;
-    this.#refusals = refusals;
+    this.#rejections = rejections;
     this.#account = connection.account ?? unlimitedAccount();
     this.#connection = connection;
-    this.#identity = connection.certificateName === undefined ? NOBODY : { name: connection.certificateName };
+    this.#identity = connection.certificateName === undefined ? ANONYMOUS : { name: connection.certificateName };
     this.#service = service;
     this.#limits = limits;
     this.#sharedEvents = sharedEvents;
@@ -320,16 +320,17 @@ class SocketSession {
   }
 
   /** Counts ticks rather than time, so that clients do not look idle after a pause of this process. */
-  beat(): void {
-    this.#silentBeats += 1;
-    if (!this.#greeted && this.#isEarly && this.#silentBeats > EARLY_BEATS) {
+  tick(): void {
+    this.#idleTicks += 1;
+    if (!this.#isHandshakeDone && this.#isEarly && this.#idleTicks > EARLY_TICKS) {
       this.close("this member is new, and still waits for the other members");
-    } else if (!this.#greeted && this.#silentBeats > this.#limits.handshakeBeats) this.close("no greeting in time");
-    else if (this.#silentBeats > this.#limits.idleBeats) this.close("the client is silent");
+    } else if (!this.#isHandshakeDone && this.#idleTicks > this.#limits.handshakeTicks)
+      this.close("no greeting in time");
+    else if (this.#idleTicks > this.#limits.idleTicks) this.close("the client is silent");
   }
 
   announceLeader(): void {
-    if (!this.#greeted || this.#closed) return;
+    if (!this.#isHandshakeDone || this.#closed) return;
     const leader = this.#service.leader();
     this.#knowsLeader = leader.member !== undefined;
     writeLeader(this.#write(), leader);
@@ -357,7 +358,7 @@ class SocketSession {
 
   readonly #onFrame = (frame: Uint8Array): void => {
     if (this.#closed) return;
-    if (this.#greeted) this.#silentBeats = 0;
+    if (this.#isHandshakeDone) this.#idleTicks = 0;
     this.#isReading = true;
     this.#frameWeight = 0;
     this.#unauthenticatedBytes = 0;
@@ -365,7 +366,7 @@ class SocketSession {
       decodeFrame(frame, (message) => this.#onMessage(message));
     } catch (error) {
       const message = `malformed frame: ${messageOf(error)}`.slice(0, 100);
-      this.#refusals.note(this.#connection.remote, new StoreError("INVALID_REQUEST", { message }), "this side");
+      this.#rejections.record(this.#connection.remote, new StoreError("INVALID_REQUEST", { message }), "this side");
       this.close(message);
     } finally {
       this.#isReading = false;
@@ -379,7 +380,7 @@ class SocketSession {
     if (!this.#account.isUnauthenticated) this.#frameWeight += 1;
     else this.#frameWeight += type === FROM_CLIENT.login ? TOKEN_WEIGHT : UNAUTHENTICATED_WEIGHT;
     if (this.#frameWeight > FRAME_MESSAGES_MAX) throw new RangeError("too many messages");
-    if (!this.#greeted) {
+    if (!this.#isHandshakeDone) {
       if (type !== FROM_CLIENT.hello) throw new RangeError("the first message is no hello");
       this.#onHello(message);
       return;
@@ -398,9 +399,9 @@ class SocketSession {
         if (message.length !== 10) throw new RangeError("a malformed watch");
         this.#onWatch(get32(message, 1), message[5]!, get32(message, 6));
         return;
-      case FROM_CLIENT.ask:
+      case FROM_CLIENT.watchRequest:
         if (message.length < 5) throw new RangeError("a malformed watch request");
-        this.#onAsk(get32(message, 1), message);
+        this.#onWatchRequest(get32(message, 1), message);
         return;
       case FROM_CLIENT.credit:
         if (message.length !== 9) throw new RangeError("a malformed credit");
@@ -413,7 +414,7 @@ class SocketSession {
         if (message.length > LOGIN_BYTES_MAX) throw new RangeError("a malformed login");
         // With an invalid token, the next request fails.
         this.#identity = { token: decodeUtf8(message.subarray(1)) };
-        this.#noteLogin();
+        this.#updateAuthentication();
         return;
       case FROM_CLIENT.ping:
         if (message.length !== 1) throw new RangeError("a malformed ping");
@@ -431,13 +432,13 @@ class SocketSession {
   #onHello(message: Uint8Array): void {
     const version = decodeClientHello(message, 1);
     this.#connection.trust?.();
-    this.#noteLogin();
-    const { begun } = this.#service;
-    if (begun === undefined) this.#greet(version);
+    this.#updateAuthentication();
+    const { bootstrapped: begun } = this.#service;
+    if (begun === undefined) this.#sendHello(version);
     else {
       this.#isEarly = true;
       void begun.then(() => {
-        if (!this.#closed && !this.#greeted) this.#greet(version);
+        if (!this.#closed && !this.#isHandshakeDone) this.#sendHello(version);
       });
     }
   }
@@ -446,17 +447,17 @@ class SocketSession {
     return this.#service.isAuthenticated?.(this.#identity) !== false;
   }
 
-  #noteLogin(): void {
+  #updateAuthentication(): void {
     if (this.#account.isUnauthenticated && this.#isAuthenticated) this.#account.authenticate();
   }
 
   /** Throws if the message is too large for an unauthenticated caller. */
   #checkSize({ length }: Uint8Array): void {
-    this.#noteLogin();
+    this.#updateAuthentication();
     if (length > UNAUTHENTICATED_REQUEST_BYTES && !this.#isAuthenticated) throw unauthenticated(this.#identity);
   }
 
-  #greet(version: number): void {
+  #sendHello(version: number): void {
     this.#stamp = { clusterId: this.#service.clusterId, memberId: this.#service.id };
     const { maxMessageBytes, maxCalls, maxCallBytes } = this.#limits;
     this.#write().plain(
@@ -464,8 +465,8 @@ class SocketSession {
       encodeServerHello({ ...this.#stamp, maxMessageBytes, maxCalls, maxCallBytes }),
     );
     this.#flush();
-    this.#greeted = true;
-    this.#silentBeats = 0;
+    this.#isHandshakeDone = true;
+    this.#idleTicks = 0;
     // Close only now: the client has the member's hello, from which it can see that the versions differ.
     if (version !== PROTOCOL_VERSION) {
       this.close(`protocol version ${version} is not spoken here, only ${PROTOCOL_VERSION}`);
@@ -480,13 +481,13 @@ class SocketSession {
     const flags = message[9]!;
     if ((flags & ~(CANCELLABLE | HAS_OPERATION)) !== 0) throw new RangeError("unknown flag of a call");
     const operation = (flags & HAS_OPERATION) === 0 ? undefined : readOperation(message);
-    const { maxCalls, maxCallBytes, refuseBacklogBytes } = this.#limits;
-    const hasRoom = this.#account.hasRoom(REQUEST_OVERHEAD + message.length);
+    const { maxCalls, maxCallBytes, rejectBacklogBytes } = this.#limits;
+    const hasCapacity = this.#account.hasCapacity(REQUEST_OVERHEAD + message.length);
     if (
-      (!hasRoom && (message.length > KEEP_ALIVE_BYTES || this.#account.isUnauthenticated)) ||
+      (!hasCapacity && (message.length > KEEP_ALIVE_BYTES || this.#account.isUnauthenticated)) ||
       this.#calls.size >= maxCalls ||
       this.#callBytes + message.length > maxCallBytes ||
-      this.#backlog > refuseBacklogBytes
+      this.#backlog > rejectBacklogBytes
     ) {
       this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
       return;
@@ -502,31 +503,31 @@ class SocketSession {
         message = message.slice();
       }
       request = decodeRequest(message, start);
-      if (!hasRoom && request.kind !== "leaseKeepAlive") throw new StoreError("TOO_MANY_REQUESTS");
+      if (!hasCapacity && request.kind !== "leaseKeepAlive") throw new StoreError("TOO_MANY_REQUESTS");
       this.#guard?.(request, this.#identity, this.#isAuthenticated);
     } catch (error) {
       this.#fail(call, error);
       return;
     }
-    if (request.kind === "range" && this.#answerNow(call, request)) return;
+    if (request.kind === "range" && this.#handleNow(call, request)) return;
     const cancel = (flags & CANCELLABLE) === 0 && !ruleOf(request, "waits") ? undefined : new AbortController();
-    const underWay = new OpenRequest(this, call, message.length, requestCost(request, message.length), cancel);
-    this.#account.hold(underWay.cost);
-    this.#calls.set(call, underWay);
-    this.#callBytes += underWay.size;
+    const inFlight = new InflightRequest(this, call, message.length, requestCost(request, message.length), cancel);
+    this.#account.hold(inFlight.cost);
+    this.#calls.set(call, inFlight);
+    this.#callBytes += inFlight.size;
     const encoded = message.subarray(start);
     let timeoutMs = get32(message, 5);
-    if (!this.#knowsLeader && this.#service.isWithoutLeader && ruleOf(request, "asksLeader")) {
-      timeoutMs = Math.min(timeoutMs, CUT_OFF_MS);
+    if (!this.#knowsLeader && this.#service.isWithoutLeader && ruleOf(request, "needsLeader")) {
+      timeoutMs = Math.min(timeoutMs, LEADERLESS_TIMEOUT_MS);
     }
     const options = { timeoutMs, signal: cancel?.signal, operation, encoded, remote: this.#connection.remote };
-    this.#service.answer(request, options, this.#identity, underWay);
+    this.#service.dispatch(request, options, this.#identity, inFlight);
   }
 
   /** Returns false if the read has to wait. */
-  #answerNow(call: number, request: RangeRequest): boolean {
+  #handleNow(call: number, request: RangeRequest): boolean {
     try {
-      const response = this.#service.answerNow(request, this.#identity, false);
+      const response = this.#service.handleNow(request, this.#identity, false);
       if (response === undefined) return false;
       this.#respond(call, response);
     } catch (error) {
@@ -539,8 +540,8 @@ class SocketSession {
     if (this.#calls.has(stream) || this.#flows.has(stream)) throw new RangeError("a call number that is in use");
     if ((flags & ~REQUIRE_LEADER) !== 0) throw new RangeError("unknown flag of a watch");
     if (windowBytes < 1 || windowBytes > WINDOW_BYTES_MAX) throw new RangeError("a window out of bounds");
-    this.#noteLogin();
-    if (this.#flows.size >= this.#limits.maxCalls || !this.#account.hasRoom(REQUEST_OVERHEAD)) {
+    this.#updateAuthentication();
+    if (this.#flows.size >= this.#limits.maxCalls || !this.#account.hasCapacity(REQUEST_OVERHEAD)) {
       this.#fail(stream, new StoreError("TOO_MANY_REQUESTS"));
       return;
     }
@@ -557,10 +558,10 @@ class SocketSession {
         open: (outlet) => this.#service.watch(outlet, options, this.#identity),
         deliver: (response) => {
           const [bytes, shared] = this.#sharedEvents.encode(response, this.#stamp);
-          this.#answer(FROM_SERVER.events, stream, bytes, shared);
+          this.#send(FROM_SERVER.events, stream, bytes, shared);
           return bytes.length + shared.length;
         },
-        hasRoom: () => {
+        hasCapacity: () => {
           if (this.#backlog <= WATCH_BACKLOG_BYTES) return true;
           this.#blocked.add(stream);
           this.#retry ??= this.#service.clock.after(WATCH_RETRY_MS, () => this.#unblock());
@@ -576,7 +577,7 @@ class SocketSession {
     this.#flows.set(stream, flow);
   }
 
-  #onAsk(stream: number, message: Uint8Array): void {
+  #onWatchRequest(stream: number, message: Uint8Array): void {
     const flow = this.#flows.get(stream);
     if (flow === undefined) return;
     let request: WatchRequest;
@@ -611,7 +612,7 @@ class SocketSession {
   }
 
   /** Without a response, the call has failed with `error`. */
-  settle({ number, size, cost, cancel }: OpenRequest, response: Response | undefined, error?: unknown): void {
+  settle({ number, size, cost, cancel }: InflightRequest, response: Response | undefined, error?: unknown): void {
     this.#account.hold(-cost);
     if (this.#closed) return;
     this.#calls.delete(number);
@@ -629,7 +630,7 @@ class SocketSession {
 
   #respond(call: number, response: Response): void {
     // The client can retry a read, but it must learn the result of a write.
-    if (this.#backlog > this.#limits.refuseBacklogBytes && isRead(response.result)) {
+    if (this.#backlog > this.#limits.rejectBacklogBytes && isRead(response.result)) {
       this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
       return;
     }
@@ -640,9 +641,9 @@ class SocketSession {
       this.#fail(call, error);
       return;
     }
-    if (bytes.length > REQUEST_OVERHEAD && isRead(response.result) && !this.#account.hasRoom(bytes.length)) {
+    if (bytes.length > REQUEST_OVERHEAD && isRead(response.result) && !this.#account.hasCapacity(bytes.length)) {
       this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
-    } else this.#answer(FROM_SERVER.answer, call, bytes);
+    } else this.#send(FROM_SERVER.answer, call, bytes);
   }
 
   #fail(call: number, error: unknown): void {
@@ -653,10 +654,10 @@ class SocketSession {
       const { remote } = this.#connection;
       this.#service.log.error({ remote, error: String(error), stack }, "a request failed with an unexpected error");
     }
-    this.#answer(FROM_SERVER.error, call, encodeError(named));
+    this.#send(FROM_SERVER.error, call, encodeError(named));
   }
 
-  #answer(type: number, call: number, body: Uint8Array, rest?: Uint8Array): void {
+  #send(type: number, call: number, body: Uint8Array, rest?: Uint8Array): void {
     if (this.#closed) return;
     if (this.#backlog > this.#limits.maxBacklogBytes) {
       this.#service.log.warn({ remote: this.#connection.remote }, "a client does not read its answers");
@@ -664,7 +665,7 @@ class SocketSession {
       return;
     }
     const writer = this.#write();
-    writer.answer(type, call, body, rest);
+    writer.response(type, call, body, rest);
     if (writer.length >= FRAME_BYTES) this.#flush();
   }
 

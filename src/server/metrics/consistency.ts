@@ -10,10 +10,10 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { HashKvResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Machine } from "../../state-machine/state-machine.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 /** The timeout for `hashKv`, which reads all keys. */
-const HASH_KV_MS = 60_000;
+const HASH_KV_TIMEOUT_MS = 60_000;
 /** Backoff: each inconclusive `hashKv` doubles the number of skipped rounds, up to this limit. */
 const SKIPPED_MAX = 32;
 /** A leader accepts no writes during a leadership transfer. So it tries only once in this many election timeouts. */
@@ -30,7 +30,7 @@ export interface ConsistencyOptions {
 
 interface Mismatch {
   /** The state machine whose hash differs. Installing a snapshot replaces it, which clears the mismatch. */
-  readonly machine: Machine;
+  readonly machine: StateMachine;
   /** The voters that agree with each other. */
   quorum: readonly MemberId[];
   /** Rounds until the next `hashKv`. */
@@ -56,7 +56,7 @@ export class ConsistencyCheck {
   }
 
   /** `members` are the current stats of all members. This member's stats were read from `machine`. */
-  async round(members: readonly MemberStats[], machine: Machine): Promise<void> {
+  async round(members: readonly MemberStats[], machine: StateMachine): Promise<void> {
     const { replica } = this.#o;
     if (machine !== replica.machine) return;
     const found = agreeingQuorum(replica.id, members, replica.conf.voters);
@@ -66,17 +66,17 @@ export class ConsistencyCheck {
       this.#mismatch = undefined;
       return;
     }
-    const mismatch = this.#note(machine, found.voters);
+    const mismatch = this.#recordMismatch(machine, found.voters);
     if (mismatch.skipping-- > 0) return;
     mismatch.skipping = mismatch.skipNext;
     mismatch.skipNext = Math.min(SKIPPED_MAX, 2 * mismatch.skipNext + 1);
     const compared = members.filter(({ member }) => member.id === replica.id || found.voters.includes(member.id));
     const revision = Math.min(...compared.map(({ now }) => now!.revision));
     const keysDiffer = await this.#keysDiffer(found.voters, revision);
-    if (keysDiffer && this.hasMismatch && replica.isRunning) await replica.outvoted();
+    if (keysDiffer && this.hasMismatch && replica.isRunning) await replica.failDiverged();
   }
 
-  #note(machine: Machine, quorum: readonly MemberId[]): Mismatch {
+  #recordMismatch(machine: StateMachine, quorum: readonly MemberId[]): Mismatch {
     const { clock, log, electionTimeoutMs } = this.#o;
     if (this.#mismatch?.machine !== machine) {
       this.#mismatch = { machine, quorum, skipping: 0, skipNext: 0 };
@@ -99,11 +99,11 @@ export class ConsistencyCheck {
   /** True only if a quorum of voters agrees on the hash of the keys, and this member has a different one. */
   async #keysDiffer(voters: readonly MemberId[], revision: number): Promise<boolean> {
     const { clock, replica, hashKv } = this.#o;
-    const deadline = clock.now() + HASH_KV_MS;
-    const asked = voters.map((id) => replica.ask(id, { kind: "hashKv", revision }, deadline));
+    const deadline = clock.now() + HASH_KV_TIMEOUT_MS;
+    const requests = voters.map((id) => replica.callPeer(id, { kind: "hashKv", revision }, deadline));
     // A member may be down, have compacted the revision, or run a release without this call. That is inconclusive.
     const [own, ...others] = await Promise.all(
-      [hashKv(revision, deadline), ...asked].map((hash) => hash.catch(() => undefined)),
+      [hashKv(revision, deadline), ...requests].map((hash) => hash.catch(() => undefined)),
     );
     if (own === undefined) return false;
     // The hash depends on the compact revision too.

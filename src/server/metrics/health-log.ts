@@ -4,8 +4,8 @@
  * (consistency.ts).
  */
 
-import { type Finding, findings } from "../../health/checks.ts";
-import { type MemberStats, named } from "../../health/stats.ts";
+import { checkHealth, type HealthIssue } from "../../health/checks.ts";
+import { decodeMemberStats, type MemberStats } from "../../health/stats.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { StatsResult } from "../../protocol/responses.ts";
@@ -28,7 +28,7 @@ export class HealthLog {
   readonly #o: HealthLogOptions;
   #timer: Timer | undefined;
   /** The issues that have been logged, by id and text. */
-  #known: ReadonlyMap<string, Finding> = new Map();
+  #logged: ReadonlyMap<string, HealthIssue> = new Map();
 
   constructor(options: HealthLogOptions) {
     this.#o = options;
@@ -48,7 +48,7 @@ export class HealthLog {
   async #round(): Promise<void> {
     const { replica, stats, consistency } = this.#o;
     const { machine } = replica;
-    const members = named(await stats());
+    const members = decodeMemberStats(await stats());
     if (!replica.isRunning) return;
     this.#report(members);
     await consistency.round(members, machine);
@@ -57,15 +57,15 @@ export class HealthLog {
   #report(members: readonly MemberStats[]): void {
     const { log, replica, isLeaderless } = this.#o;
     if (replica.soft.role !== "leader" && !isLeaderless()) {
-      this.#known = new Map();
+      this.#logged = new Map();
       return;
     }
-    const found = findings(members);
+    const found = checkHealth(members);
     const now = new Map(found.map((finding) => [`${finding.id} ${finding.text}`, finding]));
     for (const [key, { id, text, action, command, on }] of now) {
-      if (!this.#known.has(key)) log.warn({ finding: id, action, command, on }, text);
+      if (!this.#logged.has(key)) log.warn({ finding: id, action, command, on }, text);
     }
-    for (const [key, { id, text }] of this.#known) if (!now.has(key)) log.info({ finding: id }, `no longer: ${text}`);
-    this.#known = now;
+    for (const [key, { id, text }] of this.#logged) if (!now.has(key)) log.info({ finding: id }, `no longer: ${text}`);
+    this.#logged = now;
   }
 }

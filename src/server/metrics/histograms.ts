@@ -46,38 +46,38 @@ export class MetricsSink implements Timings {
   }
 
   /** The p99 latencies since the last call, in seconds. */
-  lately(): Lately {
-    return { write: this.#write.lately(0.99), fsync: this.#fsync.lately(0.99) };
+  recentP99(): RecentP99 {
+    return { write: this.#write.recentQuantile(0.99), fsync: this.#fsync.recentQuantile(0.99) };
   }
 
   /** `NodeMetrics` returns the process stats, with the event loop delays since the last call. Here all are unknown. */
-  process(): ProcessFigures {
+  process(): ProcessStats {
     return NO_PROCESS;
   }
 
   /**
-   * `NodeMetrics` returns the body of `/metrics`, including the text that `_figures` returns at that moment. Here it is
+   * `NodeMetrics` returns the body of `/metrics`, including the text that `_renderMetrics` returns at that moment. Here it is
    * empty.
    */
-  async render(_figures: () => string): Promise<string> {
+  async render(_renderMetrics: () => string): Promise<string> {
     return "";
   }
 }
 
 /** p99 latencies in seconds. */
-export interface Lately {
+export interface RecentP99 {
   readonly write: number;
   readonly fsync: number;
 }
 
 /** 0 means unknown. */
-export interface ProcessFigures
+export interface ProcessStats
   extends Pick<Stats, "cpuMs" | "memoryBytes" | "openFds" | "maxFds" | "eventLoopDelayP99Us" | "startedAt">,
     Pick<Stats, "diskFreeBytes" | "diskBytes" | "clientCertificateExpiresAt" | "peerCertificateExpiresAt"> {
   readonly eventLoopDelayMaxUs: number;
 }
 
-const NO_PROCESS: ProcessFigures = {
+const NO_PROCESS: ProcessStats = {
   ...{ cpuMs: 0, memoryBytes: 0, openFds: 0, maxFds: 0, eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, startedAt: 0 },
   ...{ diskFreeBytes: 0, diskBytes: 0, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 },
 };

@@ -10,32 +10,32 @@ import type { ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
 import type { ReplicaMetrics } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { MachineMetrics } from "../../state-machine/state-machine.ts";
+import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../../transport/peers.ts";
-import type { Logins } from "../auth/authenticator.ts";
-import type { LeaseKeeper } from "../background/lease-expiry.ts";
-import type { QuotaKeeper } from "../background/quota.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
+import type { LeaseExpirer } from "../background/lease-expiry.ts";
+import type { QuotaEnforcer } from "../background/quota.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";
 import type { MemberStatus } from "../services/status.ts";
 import type { Watches } from "../watch/streams.ts";
-import type { Lately, ProcessFigures } from "./histograms.ts";
+import type { ProcessStats, RecentP99 } from "./histograms.ts";
 
 /** The components of a member from which its metrics are read. */
-export interface Measured {
+export interface MetricSources {
   readonly clock: Clock;
   readonly replica: Replica;
-  readonly counts: ReplicaMetrics & MachineMetrics;
+  readonly counts: ReplicaMetrics & StateMachineMetrics;
   readonly status: MemberStatus;
-  readonly leases: LeaseKeeper;
-  readonly quota: QuotaKeeper;
+  readonly leases: LeaseExpirer;
+  readonly quota: QuotaEnforcer;
   readonly watches: Watches;
-  readonly logins: Logins;
+  readonly authenticator: Authenticator;
   readonly passwords: Passwords;
   readonly snapshots: SnapshotSessions;
   readonly consistency: { readonly hasMismatch: boolean };
   /** The next two are from the last sample. */
-  readonly process: ProcessFigures;
-  readonly lately: Lately;
+  readonly process: ProcessStats;
+  readonly recentP99: RecentP99;
   /** Whether the member has had no leader for a few election timeouts. */
   readonly isLeaderless: () => boolean;
   readonly listeners: ListenerMetrics;
@@ -44,27 +44,32 @@ export interface Measured {
 /** A number, or a sample for each set of labels. */
 type Value = number | readonly Labelled[];
 
-export interface Figure<V extends Value = number> {
-  read(member: Measured): V;
+export interface MetricDefinition<V extends Value = number> {
+  read(member: MetricSources): V;
   /** Undefined if only `client.stats()` reports the value. */
   readonly metric?: readonly [type: "gauge" | "counter", name: string, help: string];
   /** The factor that converts the value to its unit in `/metrics`. Default: 1. */
   readonly unit?: number;
 }
 
-type Read<V> = (member: Measured) => V;
-type Counts = Measured["counts"];
-/** The name of a number in `Measured.counts`. */
+type Read<V> = (member: MetricSources) => V;
+type Counts = MetricSources["counts"];
+/** The name of a number in `MetricSources.counts`. */
 type CountName = { [K in keyof Counts]: Counts[K] extends number ? K : never }[keyof Counts];
-type Table<N extends string> = { readonly [K in N]: Figure };
+type Table<N extends string> = { readonly [K in N]: MetricDefinition };
 
-const own = (read: Read<number>): Figure => ({ read });
+const statOnly = (read: Read<number>): MetricDefinition => ({ read });
 const reader = <V extends Value>(read: Read<V> | CountName): Read<V> =>
   typeof read === "string" ? ({ counts }) => counts[read] as Value as V : read;
-const gauge = <V extends Value>(name: string, help: string, read: Read<V> | CountName, unit = 1): Figure<V> => ({
+const gauge = <V extends Value>(
+  name: string,
+  help: string,
+  read: Read<V> | CountName,
+  unit = 1,
+): MetricDefinition<V> => ({
   ...{ read: reader(read), metric: ["gauge", name, help], unit },
 });
-const counter = <V extends Value>(name: string, help: string, read: Read<V> | CountName): Figure<V> => ({
+const counter = <V extends Value>(name: string, help: string, read: Read<V> | CountName): MetricDefinition<V> => ({
   ...{ read: reader(read), metric: ["counter", name, help] },
 });
 
@@ -101,17 +106,17 @@ const SAMPLED: Table<keyof Sample> = {
   indexBytes: gauge("quorate_keys_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
-  writeP99Us: own(({ lately }) => lately.write * 1e6),
-  fsyncP99Us: own(({ lately }) => lately.fsync * 1e6),
+  writeP99Us: statOnly(({ recentP99: lately }) => lately.write * 1e6),
+  fsyncP99Us: statOnly(({ recentP99: lately }) => lately.fsync * 1e6),
   eventLoopDelayP99Us: gauge(
     "quorate_event_loop_delay_p99_seconds",
     "event loop delay in the last ten seconds, p99",
     ({ process }) => process.eventLoopDelayP99Us,
     1e-6,
   ),
-  cpuMs: own(({ process }) => process.cpuMs),
-  memoryBytes: own(({ process }) => process.memoryBytes),
-  openFds: own(({ process }) => process.openFds),
+  cpuMs: statOnly(({ process }) => process.cpuMs),
+  memoryBytes: statOnly(({ process }) => process.memoryBytes),
+  openFds: statOnly(({ process }) => process.openFds),
   leasesRenewed: counter(
     "etcd_debugging_lease_renewed_total",
     "keep-alives that this member answered as the leader",
@@ -130,9 +135,9 @@ const SAMPLED: Table<keyof Sample> = {
 const exact = (hash: string): number => Number.parseInt(hash.slice(0, 13), 16);
 
 /** Not sampled: only the current value is known. */
-const NEWEST: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
-  term: own(({ replica }) => replica.status().term),
-  lastIndex: own(({ replica }) => replica.status().lastIndex),
+const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
+  term: statOnly(({ replica }) => replica.status().term),
+  lastIndex: statOnly(({ replica }) => replica.status().lastIndex),
   appliedIndex: gauge(
     "etcd_server_proposals_applied_total",
     "last applied index",
@@ -144,9 +149,9 @@ const NEWEST: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     ({ replica }) => replica.applyLagMs,
     1e-3,
   ),
-  stateHash: own(({ replica }) => exact(replica.machine.stateHash)),
-  markedIndex: own(({ replica }) => replica.machine.marked?.index ?? 0),
-  markedHash: own(({ replica }) => exact(replica.machine.marked?.hash ?? "0")),
+  stateHash: statOnly(({ replica }) => exact(replica.machine.stateHash)),
+  markedIndex: statOnly(({ replica }) => replica.machine.hashCheckpoint?.index ?? 0),
+  markedHash: statOnly(({ replica }) => exact(replica.machine.hashCheckpoint?.hash ?? "0")),
   compactRevision: gauge(
     "etcd_debugging_mvcc_compact_revision",
     "last compacted revision",
@@ -162,15 +167,15 @@ const NEWEST: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     "limit of quorate_keys_memory_bytes, 0 if none",
     ({ quota }) => quota.indexQuotaBytes,
   ),
-  silentPeers: own(({ counts }) => counts.peers.filter(({ silences }) => silences > 2).length),
-  isLeaderless: own(({ isLeaderless }) => Number(isLeaderless())),
-  noSpaceAlarm: own(({ quota }) => Number(quota.isFull)),
-  maxFds: own(({ process }) => process.maxFds),
-  diskFreeBytes: own(({ process }) => process.diskFreeBytes),
-  diskBytes: own(({ process }) => process.diskBytes),
-  startedAt: own(({ process }) => process.startedAt),
-  clientCertificateExpiresAt: own(({ process }) => process.clientCertificateExpiresAt),
-  peerCertificateExpiresAt: own(({ process }) => process.peerCertificateExpiresAt),
+  silentPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls: silences }) => silences > 2).length),
+  isLeaderless: statOnly(({ isLeaderless }) => Number(isLeaderless())),
+  noSpaceAlarm: statOnly(({ quota }) => Number(quota.isFull)),
+  maxFds: statOnly(({ process }) => process.maxFds),
+  diskFreeBytes: statOnly(({ process }) => process.diskFreeBytes),
+  diskBytes: statOnly(({ process }) => process.diskBytes),
+  startedAt: statOnly(({ process }) => process.startedAt),
+  clientCertificateExpiresAt: statOnly(({ process }) => process.clientCertificateExpiresAt),
+  peerCertificateExpiresAt: statOnly(({ process }) => process.peerCertificateExpiresAt),
   lastBackupAt: gauge(
     "quorate_last_backup_timestamp_seconds",
     "when a client last saved a snapshot of this member, in seconds since 1970; 0 if none did since the start",
@@ -187,7 +192,7 @@ const CODES = [
 ];
 
 /** Only in `/metrics`. */
-const OTHERS: readonly Figure<Value>[] = [
+const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   gauge("etcd_server_is_learner", "1 if this member is a learner", ({ replica }) => Number(replica.isLearner)),
   gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
     Number(member.consistency.hasMismatch),
@@ -216,7 +221,7 @@ const OTHERS: readonly Figure<Value>[] = [
     "results kept for repeated writes",
     ({ counts }) => counts.clientSessions.resultBytes,
   ),
-  gauge("quorate_passwords_waiting", "passwords that wait to be hashed", ({ passwords }) => passwords.waiting),
+  gauge("quorate_passwords_waiting", "passwords that wait to be hashed", ({ passwords }) => passwords.pending),
   gauge("quorate_peers_known", "peers in the membership", "peersKnown"),
   gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ replica }) =>
     replica.machine.alarms.list.map(({ member, alarm }) => [
@@ -246,7 +251,7 @@ const OTHERS: readonly Figure<Value>[] = [
     "when the certificate shown to clients or peers ends, in seconds since 1970",
     ({ process }) =>
       Object.entries({ clients: process.clientCertificateExpiresAt, peers: process.peerCertificateExpiresAt }).flatMap(
-        ([whom, at]) => (at === 0 ? [] : [[`shown_to="${whom}"`, at / 1_000]]),
+        ([audience, at]) => (at === 0 ? [] : [[`shown_to="${audience}"`, at / 1_000]]),
       ),
   ),
 
@@ -270,9 +275,13 @@ const OTHERS: readonly Figure<Value>[] = [
   counter(
     "quorate_watches_refused_total",
     "watch streams refused because of too many watchers",
-    ({ watches }) => watches.refused,
+    ({ watches }) => watches.rejected,
   ),
-  counter("quorate_logins_failed_total", "logins refused for their name or password", ({ logins }) => logins.failed),
+  counter(
+    "quorate_logins_failed_total",
+    "logins refused for their name or password",
+    ({ authenticator: logins }) => logins.failed,
+  ),
   counter("quorate_snapshots_sent_total", "snapshots delivered to followers", "snapshotsSent"),
   counter("quorate_snapshots_installed_total", "snapshots installed", ({ status }) => status.snapshotsInstalled),
   counter("grpc_server_started_total", "calls of etcd's clients, by gRPC or as JSON", ({ listeners }) =>
@@ -321,27 +330,31 @@ function byPeer(label: string, count: Exclude<keyof PeerTraffic, "id">): Read<re
   return ({ counts }) => counts.peers.map((peer) => [`${label}="${peer.id.toString(16)}"`, peer[count]]);
 }
 
-export const FIGURES: readonly Figure<Value>[] = [...Object.values(SAMPLED), ...Object.values(NEWEST), ...OTHERS];
+export const METRICS: readonly MetricDefinition<Value>[] = [
+  ...Object.values(SAMPLED),
+  ...Object.values(CURRENT),
+  ...PROMETHEUS_ONLY,
+];
 
 /** Renders the metrics in the Prometheus text format. */
-export function figuresText(member: Measured): string {
-  return FIGURES.map((figure) => text(figure, member)).join("") + member.listeners.handling.text();
+export function renderMetrics(member: MetricSources): string {
+  return METRICS.map((definition) => text(definition, member)).join("") + member.listeners.handling.text();
 }
 
-function text({ metric, read, unit = 1 }: Figure<Value>, member: Measured): string {
+function text({ metric, read, unit = 1 }: MetricDefinition<Value>, member: MetricSources): string {
   if (metric === undefined) return "";
   const value = read(member);
   return metricText(...metric, typeof value === "number" ? value * unit : value);
 }
 
-const valuesOf = <N extends string>(table: Table<N>, member: Measured): Readonly<Record<N, number>> =>
-  Object.fromEntries(Object.entries<Figure>(table).map(([name, { read }]) => [name, read(member)])) as Record<
+const valuesOf = <N extends string>(table: Table<N>, member: MetricSources): Readonly<Record<N, number>> =>
+  Object.fromEntries(Object.entries<MetricDefinition>(table).map(([name, { read }]) => [name, read(member)])) as Record<
     N,
     number
   >;
 
-export const sampleOf = (member: Measured): Sample => valuesOf(SAMPLED, member);
-export const newestOf = (member: Measured): Omit<Stats, keyof Trends> => ({
+export const sampleOf = (member: MetricSources): Sample => valuesOf(SAMPLED, member);
+export const currentStatsOf = (member: MetricSources): Omit<Stats, keyof Trends> => ({
   ...sampleOf(member),
-  ...valuesOf(NEWEST, member),
+  ...valuesOf(CURRENT, member),
 });

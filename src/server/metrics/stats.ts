@@ -11,22 +11,22 @@ import type { Logger } from "../../platform/log.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { StatsRequest } from "../../protocol/requests.ts";
 import type { StatsResult, WireStats } from "../../protocol/responses.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
 import { HealthLog } from "./health-log.ts";
-import { type Lately, MetricsSink, type ProcessFigures } from "./histograms.ts";
-import { figuresText, type Measured, newestOf, sampleOf } from "./registry.ts";
+import { MetricsSink, type ProcessStats, type RecentP99 } from "./histograms.ts";
+import { currentStatsOf, type MetricSources, renderMetrics, sampleOf } from "./registry.ts";
 
 const SAMPLE_MS = 10_000;
 /** The number of samples in an hour. */
 const SAMPLES = 360;
 /** How long to wait for a peer's response. */
-const ANSWER_MS = 1_000;
+const RESPONSE_TIMEOUT_MS = 1_000;
 const RETRY_MS = 50;
 
-export interface VitalsOptions
-  extends Omit<Measured, "counts" | "process" | "lately" | "consistency">,
+export interface StatsCollectorOptions
+  extends Omit<MetricSources, "counts" | "process" | "recentP99" | "consistency">,
     ConsistencyOptions {
   readonly log: Logger;
   readonly metrics: MetricsSink;
@@ -37,32 +37,32 @@ export interface VitalsOptions
 /** The member needs the sink before it creates `StatsCollector`, because the sink measures the replica. */
 export { MetricsSink };
 
-export class StatsCollector implements Part {
+export class StatsCollector implements ReplicaObserver {
   readonly consistency: ConsistencyCheck;
-  readonly #o: VitalsOptions;
-  readonly #ring = new Ring();
-  #process: ProcessFigures;
-  #lately: Lately;
+  readonly #o: StatsCollectorOptions;
+  readonly #ring = new SampleRing();
+  #process: ProcessStats;
+  #recentP99: RecentP99;
   #trends: Trends = trendsOf(undefined, []);
   readonly #log: HealthLog;
   #timer: Timer | undefined;
 
-  constructor(options: VitalsOptions) {
+  constructor(options: StatsCollectorOptions) {
     this.#o = options;
     const consistency = new ConsistencyCheck(options);
     this.consistency = consistency;
     this.#log = new HealthLog({ ...options, consistency, stats: () => this.all({ kind: "stats" }) });
     this.#process = options.metrics.process();
-    this.#lately = options.metrics.lately();
+    this.#recentP99 = options.metrics.recentP99();
   }
 
   start(): void {
     this.#log.start();
     this.#timer = this.#o.clock.every(SAMPLE_MS, () => {
       this.#process = this.#o.metrics.process();
-      this.#lately = this.#o.metrics.lately();
-      const sample = sampleOf(this.measured());
-      this.#ring.add(whole(sample));
+      this.#recentP99 = this.#o.metrics.recentP99();
+      const sample = sampleOf(this.sources());
+      this.#ring.add(toIntegers(sample));
       const names = Object.keys(sample);
       const named = (values: readonly number[]): Sample => withNames(names, values);
       this.#trends = trendsOf(named(this.#ring.oldest!), this.#ring.newest(FIVE_MINUTES).map(named));
@@ -75,15 +75,15 @@ export class StatsCollector implements Part {
     this.#timer?.cancel();
   }
 
-  measured(): Measured {
+  sources(): MetricSources {
     const { replica } = this.#o;
     const counts = { ...replica.metrics(), ...replica.machine.metrics };
-    return { ...this.#o, counts, consistency: this.consistency, process: this.#process, lately: this.#lately };
+    return { ...this.#o, counts, consistency: this.consistency, process: this.#process, recentP99: this.#recentP99 };
   }
 
   /** The body of `/metrics`. */
-  page(): Promise<string> {
-    return this.#o.metrics.render(() => figuresText(this.measured()));
+  metricsText(): Promise<string> {
+    return this.#o.metrics.render(() => renderMetrics(this.sources()));
   }
 
   /** Returns the stats of this member only. */
@@ -91,7 +91,7 @@ export class StatsCollector implements Part {
     const { replica } = this.#o;
     const { id, machine, soft } = replica;
     const { progress } = replica.status();
-    const figures = { ...newestOf(this.measured()), ...this.#trends };
+    const figures = { ...currentStatsOf(this.sources()), ...this.#trends };
     const others = machine.members().filter((member) => member.id !== id);
     const member = machine.members().find((each) => each.id === id) ?? unlisted(id);
     const { ownCommand, startCommands = {} } = this.#o;
@@ -103,7 +103,7 @@ export class StatsCollector implements Part {
       leader: soft.leader,
       clockAheadMs: 0,
       figures: Object.keys(figures),
-      now: whole(figures),
+      now: toIntegers(figures),
       samples: this.#ring.newest(Math.ceil(pastMs / SAMPLE_MS)),
       peers: others.map((peer) => ({
         id: peer.id,
@@ -119,24 +119,26 @@ export class StatsCollector implements Part {
   /** Returns the stats of all members, ordered by id. */
   async all(request: StatsRequest): Promise<StatsResult> {
     const { replica } = this.#o;
-    const asked = replica.machine
+    const requests = replica.machine
       .members()
-      .map((member) => (member.id === replica.id ? this.own(request).members[0]! : this.#other(member, request)));
-    return { kind: "stats", members: await Promise.all(asked) };
+      .map((member) =>
+        member.id === replica.id ? this.own(request).members[0]! : this.#fetchPeerStats(member, request),
+      );
+    return { kind: "stats", members: await Promise.all(requests) };
   }
 
-  async #other(member: Member, request: StatsRequest): Promise<WireStats> {
+  async #fetchPeerStats(member: Member, request: StatsRequest): Promise<WireStats> {
     const { clock, replica } = this.#o;
-    const deadline = clock.now() + ANSWER_MS;
+    const deadline = clock.now() + RESPONSE_TIMEOUT_MS;
     for (;;) {
-      const begunAt = clock.wallNow();
+      const sentAt = clock.wallNow();
       try {
         if (replica.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
-        const { members } = await replica.ask(member.id, { ...request, own: true }, deadline);
+        const { members } = await replica.callPeer(member.id, { ...request, own: true }, deadline);
         const [stats] = members;
         if (stats === undefined) throw new StoreError("INTERNAL");
-        const time = stats.now[stats.figures.indexOf("time")] ?? begunAt;
-        return { ...stats, clockAheadMs: Math.round(time - (begunAt + clock.wallNow()) / 2) };
+        const time = stats.now[stats.figures.indexOf("time")] ?? sentAt;
+        return { ...stats, clockAheadMs: Math.round(time - (sentAt + clock.wallNow()) / 2) };
       } catch (error) {
         // A leader change fails the calls to all peers, so retry. Any other error becomes that member's result.
         if (!StoreError.is(error, "LEADER_CHANGED") || clock.now() + RETRY_MS >= deadline) {
@@ -150,7 +152,7 @@ export class StatsCollector implements Part {
 }
 
 /** A ring buffer of the latest samples. Its size is fixed: 69 KB for 24 stats. */
-export class Ring {
+export class SampleRing {
   #values: Float64Array = new Float64Array(0);
   #added = 0;
 
@@ -179,7 +181,7 @@ export class Ring {
 }
 
 /** Some network disks report 8 EiB, which is too large for a number on the wire. */
-const whole = (figures: Sample): number[] =>
+const toIntegers = (figures: Sample): number[] =>
   Object.values(figures).map((value) => Math.min(Math.round(value), Number.MAX_SAFE_INTEGER));
 
 /** A member that was removed, or that has not applied its own addition yet. */

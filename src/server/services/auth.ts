@@ -3,17 +3,17 @@
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { Logger } from "../../platform/log.ts";
-import { PASSWORD_BYTES_MAX, type Passwords } from "../../platform/passwords.ts";
+import { MAX_PASSWORD_BYTES, type Passwords } from "../../platform/passwords.ts";
 import type { Random } from "../../platform/random.ts";
-import { NOBODY } from "../../protocol/identity.ts";
+import { ANONYMOUS } from "../../protocol/identity.ts";
 import { type Permission, ROOT } from "../../protocol/permission.ts";
 import { spanOf } from "../../protocol/range.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { UsersCommand } from "../../state-machine/command.ts";
-import type { Logins } from "../auth/authenticator.ts";
-import type { Answers, Call, Handlers } from "./handlers.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
+import type { Call, Handlers, Responder } from "./handlers.ts";
 
 /**
  * Names and lists have limits, because each member keeps all users and roles in memory, and each change rewrites a
@@ -24,50 +24,50 @@ const LIST_MAX = 4_096;
 
 export interface UsersOptions {
   readonly replica: Replica;
-  readonly answers: Answers;
-  readonly logins: Logins;
+  readonly responder: Responder;
+  readonly authenticator: Authenticator;
   readonly passwords: Passwords;
   readonly random: Random;
   readonly log: Logger;
 }
 
 export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest["kind"]> {
-  const { replica, answers, logins, passwords, random } = options;
-  const change = (command: UsersCommand, call: Call): Promise<Response> => changed(options, command, call);
+  const { replica, responder: answers, authenticator: logins, passwords, random } = options;
+  const change = (command: UsersCommand, call: Call): Promise<Response> => proposeChange(options, command, call);
   const users = async ({ deadline }: Call): Promise<Replica["machine"]["users"]> => {
     await replica.linearizable(deadline);
     return replica.machine.users;
   };
   return {
     authStatus: async (_, { user, deadline }) => {
-      const isUnauthenticated = user === NOBODY && replica.machine.users.isOn;
+      const isUnauthenticated = user === ANONYMOUS && replica.machine.users.isEnabled;
       await (isUnauthenticated ? logins.linearizableForUnauthenticated(deadline) : replica.linearizable(deadline));
-      const { isOn, revision } = replica.machine.users;
-      return answers.answer({ kind: "authStatus", enabled: isOn, authRevision: revision });
+      const { isEnabled, revision } = replica.machine.users;
+      return answers.respond({ kind: "authStatus", enabled: isEnabled, authRevision: revision });
     },
     authenticate: async ({ name, password }, { deadline, remote }) =>
-      answers.answer({ kind: "authenticate", token: await logins.login(name, password, deadline, remote) }),
+      answers.respond({ kind: "authenticate", token: await logins.login(name, password, deadline, remote) }),
     authEnable: (_, call) => change({ kind: "authEnable", signingKey: random.bytes(32) }, call),
     authDisable: (_, call) => change({ kind: "authDisable" }, call),
 
     userAdd: async ({ name, password, options }, call) => {
       checkName(name, "user");
-      const hash = options?.noPassword === true ? undefined : await hashed(passwords, password);
+      const hash = options?.noPassword === true ? undefined : await hashPassword(passwords, password);
       return change({ kind: "userAdd", name, hash }, call);
     },
     userGet: async ({ name }, call) => {
       const user = (await users(call)).user(name);
       if (user === undefined) throw new StoreError("USER_NOT_FOUND");
-      return answers.answer({ kind: "userGet", roles: user.roles });
+      return answers.respond({ kind: "userGet", roles: user.roles });
     },
-    userList: async (_, call) => answers.answer({ kind: "userList", users: (await users(call)).userNames() }),
+    userList: async (_, call) => answers.respond({ kind: "userList", users: (await users(call)).userNames() }),
     userDelete: ({ name }, call) => change({ kind: "userDelete", name }, call),
     userChangePassword: async ({ name, password, hashedPassword = "" }, call) => {
-      const hash = password === "" ? givenHash(hashedPassword) : await hashed(passwords, password);
+      const hash = password === "" ? decodeHash(hashedPassword) : await hashPassword(passwords, password);
       return change({ kind: "userChangePassword", name, hash }, call);
     },
     userGrantRole: async ({ name, role }, call) => {
-      checkRoom(replica.machine.users.user(name)?.roles, "roles");
+      checkCapacity(replica.machine.users.user(name)?.roles, "roles");
       return change({ kind: "userGrantRole", name, role }, call);
     },
     userRevokeRole: ({ name, role }, call) => change({ kind: "userRevokeRole", name, role }, call),
@@ -79,13 +79,13 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     roleGet: async ({ name }, call) => {
       const role = (await users(call)).role(name);
       if (role === undefined) throw new StoreError("ROLE_NOT_FOUND");
-      return answers.answer({ kind: "roleGet", permissions: name === ROOT ? EVERYTHING : role.permissions });
+      return answers.respond({ kind: "roleGet", permissions: name === ROOT ? EVERYTHING : role.permissions });
     },
-    roleList: async (_, call) => answers.answer({ kind: "roleList", roles: (await users(call)).roleNames() }),
+    roleList: async (_, call) => answers.respond({ kind: "roleList", roles: (await users(call)).roleNames() }),
     roleDelete: ({ name }, call) => change({ kind: "roleDelete", name }, call),
     roleGrantPermission: async ({ name, permission }, call) => {
       const checked = checkPermission(permission);
-      checkRoom(replica.machine.users.role(name)?.permissions, "permissions");
+      checkCapacity(replica.machine.users.role(name)?.permissions, "permissions");
       return change({ kind: "roleGrantPermission", name, permission: checked }, call);
     },
     roleRevokePermission: ({ name, key, rangeEnd }, call) =>
@@ -96,8 +96,12 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
 /** etcd shows these for the role `root`, whatever was granted to it. */
 const EVERYTHING: readonly Permission[] = [{ type: "readwrite", key: Uint8Array.of(), rangeEnd: Uint8Array.of(0) }];
 
-async function changed({ replica, answers, log }: UsersOptions, command: UsersCommand, call: Call): Promise<Response> {
-  const by = replica.machine.users.withNumber(call.user)?.name;
+async function proposeChange(
+  { replica, responder: answers, log }: UsersOptions,
+  command: UsersCommand,
+  call: Call,
+): Promise<Response> {
+  const by = replica.machine.users.userByNumber(call.user)?.name;
   const response = await answers.write(command, call);
   const { kind: change, ...rest } = command;
   const { name, role } = rest as { readonly name?: string; readonly role?: string };
@@ -111,7 +115,7 @@ function checkName(name: string, of: "user" | "role"): void {
   if (encodeUtf8(name).length > NAME_BYTES_MAX) throw malformedRequest(`a name of more than ${NAME_BYTES_MAX} bytes`);
 }
 
-function checkRoom(list: readonly unknown[] | undefined, what: string): void {
+function checkCapacity(list: readonly unknown[] | undefined, what: string): void {
   if (list !== undefined && list.length >= LIST_MAX) throw malformedRequest(`more than ${LIST_MAX} ${what}`);
 }
 
@@ -124,9 +128,9 @@ function checkPermission(permission: Permission | undefined): Permission {
   return permission;
 }
 
-async function hashed(passwords: Passwords, password: string): Promise<string> {
-  if (encodeUtf8(password).length > PASSWORD_BYTES_MAX) {
-    throw new StoreError("INVALID_REQUEST", { message: `bcrypt: password length exceeds ${PASSWORD_BYTES_MAX} bytes` });
+async function hashPassword(passwords: Passwords, password: string): Promise<string> {
+  if (encodeUtf8(password).length > MAX_PASSWORD_BYTES) {
+    throw new StoreError("INVALID_REQUEST", { message: `bcrypt: password length exceeds ${MAX_PASSWORD_BYTES} bytes` });
   }
   return passwords.hash(password);
 }
@@ -138,7 +142,7 @@ const BCRYPT = /^\$2[aby]?\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}$/;
  * Decodes and checks a hash that the caller has sent instead of a password, for example one from an etcd. An empty one
  * matches no password.
  */
-function givenHash(base64: string): string {
+function decodeHash(base64: string): string {
   let hash = "";
   try {
     hash = decodeUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)));

@@ -12,10 +12,10 @@ import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { AS_SENT, type Command } from "../../state-machine/command.ts";
-import type { AccessGate } from "../auth/authorizer.ts";
-import type { QuotaKeeper } from "../background/quota.ts";
-import type { Answers, Call, Handler, Handlers } from "./handlers.ts";
+import { type Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
+import type { Authorizer } from "../auth/authorizer.ts";
+import type { QuotaEnforcer } from "../background/quota.ts";
+import type { Call, Handler, Handlers, Responder } from "./handlers.ts";
 
 const propose: Handler = (request) => {
   if ("key" in request) checkKey(request.key);
@@ -24,9 +24,9 @@ const propose: Handler = (request) => {
 
 export class Dispatcher {
   readonly #replica: Pick<Replica, "isLearner" | "machine">;
-  readonly #gate: AccessGate;
-  readonly #quota: QuotaKeeper;
-  readonly #answers: Answers;
+  readonly #authorizer: Authorizer;
+  readonly #quota: QuotaEnforcer;
+  readonly #responder: Responder;
   readonly #clock: Clock;
   readonly #requestTimeoutMs: number;
   /** A map rather than an object, because an untyped caller may send a request of the kind "constructor". */
@@ -34,44 +34,45 @@ export class Dispatcher {
 
   constructor(
     replica: Pick<Replica, "isLearner" | "machine">,
-    gate: AccessGate,
-    quota: QuotaKeeper,
-    answers: Answers,
+    authorizer: Authorizer,
+    quota: QuotaEnforcer,
+    responder: Responder,
     clock: Clock,
     requestTimeoutMs: number,
     handlers: Handlers,
   ) {
     this.#replica = replica;
-    this.#gate = gate;
+    this.#authorizer = authorizer;
     this.#quota = quota;
-    this.#answers = answers;
+    this.#responder = responder;
     this.#clock = clock;
     this.#requestTimeoutMs = requestTimeoutMs;
-    const all = { ...Object.fromEntries(AS_SENT.map((kind) => [kind, propose])), ...handlers };
+    const all = { ...Object.fromEntries(PASSTHROUGH_KINDS.map((kind) => [kind, propose])), ...handlers };
     this.#handlers = new Map(Object.entries(all) as [string, Handler][]);
   }
 
   handle(request: Request, options: CallOptions, identity: Identity): Promise<Response> {
-    return new Promise((resolve, reject) => this.answer(request, options, identity, { resolve, reject }));
+    return new Promise((resolve, reject) => this.dispatch(request, options, identity, { resolve, reject }));
   }
 
   /** Like `handle`, but without a promise. */
-  answer(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
+  dispatch(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
       const { timeoutMs, signal, operation, encoded, remote } = options;
       signal?.throwIfAborted();
-      if (this.#replica.isLearner && !ruleOf(request, "byLearner")) throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
+      if (this.#replica.isLearner && !ruleOf(request, "allowedOnLearner"))
+        throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
       const handler = this.#handlers.get(request.kind);
       if (handler === undefined) throw new StoreError("INVALID_REQUEST");
       const now = this.#clock.now();
       const deadline = now + Math.min(timeoutMs, this.#requestTimeoutMs);
-      const admitted = this.#gate.admit(request, identity);
+      const admitted = this.#authorizer.admit(request, identity);
       if (typeof admitted !== "number") {
         // `encoded` is left out, because it is valid only in this iteration of the event loop.
         const later = { timeoutMs, signal, operation, deadline, callerDeadline: now + timeoutMs };
-        this.#gate.admitLate(request, identity, admitted, deadline).then(
+        this.#authorizer.admitAfterRead(request, identity, admitted, deadline).then(
           (user) => this.#run(handler, request, { ...later, user }, caller),
-          (error) => caller.reject(this.#answers.explained(error)),
+          (error) => caller.reject(this.#responder.explainError(error)),
         );
         return;
       }
@@ -94,24 +95,24 @@ export class Dispatcher {
 
   #run(handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
     try {
-      // Each change of users or roles creates a new `permissions` object. If it has changed, `refusalSince` checks the
+      // Each change of users or roles creates a new `permissions` object. If it has changed, `recheck` checks the
       // permissions again.
       const { permissions } = this.#replica.machine.users;
       this.#quota.admit(request);
-      const answer = handler(request, call);
+      const dispatch = handler(request, call);
       // A request that is proposed unchanged need not be encoded again.
-      const encoded = answer === request ? call.encoded : undefined;
-      if ("kind" in answer && call.signal === undefined) {
-        this.#answers.submit(answer, call, caller, encoded);
+      const encoded = dispatch === request ? call.encoded : undefined;
+      if ("kind" in dispatch && call.signal === undefined) {
+        this.#responder.submit(dispatch, call, caller, encoded);
         return;
       }
-      ("kind" in answer ? this.#answers.write(answer, call, encoded) : answer).then(
+      ("kind" in dispatch ? this.#responder.write(dispatch, call, encoded) : dispatch).then(
         (response) => {
-          const refusal = this.#gate.refusalSince(permissions, request, call.user);
-          if (refusal === undefined) caller.resolve(response);
-          else caller.reject(refusal);
+          const denial = this.#authorizer.recheck(permissions, request, call.user);
+          if (denial === undefined) caller.resolve(response);
+          else caller.reject(denial);
         },
-        (error) => caller.reject(this.#answers.explained(error)),
+        (error) => caller.reject(this.#responder.explainError(error)),
       );
     } catch (error) {
       caller.reject(error);

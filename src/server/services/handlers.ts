@@ -2,7 +2,7 @@
 
 import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
-import { type ErrorCode, FAILURES, malformedRequest, StoreError } from "../../base/errors.ts";
+import { ERRORS, type ErrorCode, malformedRequest, StoreError } from "../../base/errors.ts";
 import { type Revision, revision, type Term } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
@@ -10,10 +10,10 @@ import { Header, type Member, type ResponseHeader } from "../../protocol/key-val
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { AS_SENT, Command } from "../../state-machine/command.ts";
+import type { Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
-import { missingMajority } from "./quorum-loss.ts";
+import { lostQuorum } from "./quorum-loss.ts";
 import { ReadScheduler, type Steps } from "./read-scheduler.ts";
 
 /** Errors that a lost quorum can cause. */
@@ -41,7 +41,7 @@ export type ReadCall = Pick<Call, "callerDeadline" | "signal">;
 
 export type Handler<Q extends Request = Request> = (request: Q, call: Call) => Promise<Response> | Command;
 type HandlersOf<K extends Request["kind"]> = { readonly [J in K]: Handler<Extract<Request, { readonly kind: J }>> };
-type AsSentKind = (typeof AS_SENT)[number];
+type AsSentKind = (typeof PASSTHROUGH_KINDS)[number];
 
 /**
  * A handler for each kind of request. It returns the response, or a command to propose, whose result is the response. A
@@ -49,7 +49,7 @@ type AsSentKind = (typeof AS_SENT)[number];
  */
 export type Handlers = HandlersOf<Exclude<Request["kind"], AsSentKind>> & Partial<HandlersOf<AsSentKind>>;
 
-export class Answers {
+export class Responder {
   readonly #replica: Replica;
   readonly #reads: ReadScheduler;
   /** Between two writes, all responses share one header. */
@@ -61,7 +61,11 @@ export class Answers {
   }
 
   /** The header's revision is `at`. Default: the result's revision, or else the current one. */
-  answer<R extends Result>(result: R, at?: Revision, raftTerm: Term = this.#replica.machine.applied.term): Response<R> {
+  respond<R extends Result>(
+    result: R,
+    at?: Revision,
+    raftTerm: Term = this.#replica.machine.applied.term,
+  ): Response<R> {
     // A slow range reports the revision at which its read started, so a caller that watches from there misses nothing.
     const stamp = at ?? ("revision" in result ? result.revision : this.#replica.machine.revision);
     let header = this.#header;
@@ -73,19 +77,19 @@ export class Answers {
   }
 
   /** The header's revision is 0, because the response says nothing about keys. */
-  answerWithout<R extends Result>(result: R): Response<R> {
-    return this.answer(result, revision(0));
+  respondWithoutRevision<R extends Result>(result: R): Response<R> {
+    return this.respond(result, revision(0));
   }
 
   /** If the quorum is lost, adds the names of the missing members to the error. */
-  explained(error: unknown): unknown {
+  explainError(error: unknown): unknown {
     if (!StoreError.is(error) || !LEADERLESS.has(error.code) || "missingMembers" in error.details) return error;
     const replica = this.#replica;
     const isUp = ({ id }: Member): boolean => id === replica.id || replica.connectedSince(id) !== undefined;
-    const missing = missingMajority(replica.machine.members(), isUp);
+    const missing = lostQuorum(replica.machine.members(), isUp);
     if (missing === undefined) return error;
     const { code, outcome } = error;
-    const message = `${FAILURES[code].message}: ${missing.text}`;
+    const message = `${ERRORS[code].message}: ${missing.text}`;
     return new StoreError(code, {
       message,
       outcome,
@@ -136,20 +140,20 @@ export class Answers {
 }
 
 class WriteWaiter implements Waiter<Applied> {
-  readonly #answers: Answers;
+  readonly #responder: Responder;
   readonly #caller: Waiter<Response>;
 
-  constructor(answers: Answers, caller: Waiter<Response>) {
-    this.#answers = answers;
+  constructor(responder: Responder, caller: Waiter<Response>) {
+    this.#responder = responder;
     this.#caller = caller;
   }
 
   resolve({ outcome, term }: Applied): void {
-    if (outcome.ok) this.#caller.resolve(this.#answers.answer(outcome.result, undefined, term));
+    if (outcome.ok) this.#caller.resolve(this.#responder.respond(outcome.result, undefined, term));
     else this.#caller.reject(outcome.error);
   }
 
   reject(error: unknown): void {
-    this.#caller.reject(this.#answers.explained(error));
+    this.#caller.reject(this.#responder.explainError(error));
   }
 }

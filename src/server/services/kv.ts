@@ -2,7 +2,7 @@
 import { StoreError } from "../../base/errors.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
-import { checkKey, checkLevel, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
+import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { isOneKey } from "../../protocol/range.ts";
@@ -12,11 +12,11 @@ import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Answers, Call, Handlers } from "./handlers.ts";
+import type { Call, Handlers, Responder } from "./handlers.ts";
 
 export interface KvOptions {
   readonly replica: Replica;
-  readonly answers: Answers;
+  readonly responder: Responder;
   readonly clock: Clock;
   readonly maxTxnOps: number;
   readonly maxTxnKeys: number;
@@ -26,7 +26,7 @@ export interface KvOptions {
 
 export function kvHandlers({
   replica,
-  answers,
+  responder: answers,
   clock,
   maxTxnOps,
   maxTxnKeys,
@@ -36,32 +36,32 @@ export function kvHandlers({
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await replica.linearizable(call.deadline);
     const one = replica.machine.rangeOne(request);
-    if (one !== undefined) return answers.answer(one);
-    const begunAt = clock.now();
+    if (one !== undefined) return answers.respond(one);
+    const startedAt = clock.now();
     let isRead = false;
     try {
       const read = await answers.inSlices(replica.machine.startRange(request), call);
       isRead = true;
-      return answers.answer(read);
+      return answers.respond(read);
     } finally {
-      metrics.range((clock.now() - begunAt) / 1_000, isRead);
+      metrics.range((clock.now() - startedAt) / 1_000, isRead);
     }
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
     if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
-    return answers.answer(await answers.inSlices(replica.machine.startTxnRead(request), call));
+    return answers.respond(await answers.inSlices(replica.machine.startTxnRead(request), call));
   }
   return {
     range: (request, call) => {
       checkRange(request);
       if (request.serializable || !isOneKey(request)) return range(request, call);
       // This is the most frequent request, and an async function would cost more than the read itself.
-      return replica.linearizable(call.deadline).then(() => answers.answer(replica.machine.rangeOne(request)!));
+      return replica.linearizable(call.deadline).then(() => answers.respond(replica.machine.rangeOne(request)!));
     },
     children: async (request, call) => {
-      checkLevel(request);
+      checkChildren(request);
       if (!request.serializable) await replica.linearizable(call.deadline);
-      return answers.answer(await answers.inSlices(replica.machine.startLevel(request, call.user), call));
+      return answers.respond(await answers.inSlices(replica.machine.startLevel(request, call.user), call));
     },
     put: (request) => {
       checkPut(request);
@@ -75,7 +75,7 @@ export function kvHandlers({
     compact: async (request, call) => {
       const response = await answers.write(request, call);
       const dropped = replica.compacted();
-      if (request.physical && !(await awaited(dropped, call.callerDeadline, clock))) {
+      if (request.physical && !(await waitUntil(dropped, call.callerDeadline, clock))) {
         throw new StoreError("STOPPED", { outcome: "applied" });
       }
       return response;
@@ -90,7 +90,7 @@ export function kvHandlers({
 }
 
 /** Checks that the request is well-formed. etcd does this before it authenticates the caller. */
-export function checkForm(request: Request, maxTxnOps: number): void {
+export function validateRequest(request: Request, maxTxnOps: number): void {
   if (request.kind === "range") checkRange(request);
   else if (request.kind === "put") checkPut(request);
   else if (request.kind === "deleteRange") checkKey(request.key);
@@ -104,7 +104,7 @@ export function checkForm(request: Request, maxTxnOps: number): void {
  */
 export function readNow(
   replica: Replica,
-  answers: Answers,
+  responder: Responder,
   request: RangeRequest,
   own: boolean,
   admit: () => unknown,
@@ -113,11 +113,11 @@ export function readNow(
   checkRange(request);
   admit();
   const result = replica.machine.rangeOne(request, own);
-  return result === undefined ? undefined : answers.answer(result);
+  return result === undefined ? undefined : responder.respond(result);
 }
 
 /** Waits for the work until the deadline. The work itself continues after that. */
-function awaited<T>(work: Promise<T>, deadline: number, clock: Clock): Promise<T> {
+function waitUntil<T>(work: Promise<T>, deadline: number, clock: Clock): Promise<T> {
   return new Promise((resolve, reject) => {
     const timer = clock.after(Math.max(0, deadline - clock.now()), () =>
       reject(new StoreError("TIMEOUT", { outcome: "applied" })),

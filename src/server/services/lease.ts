@@ -1,21 +1,21 @@
-/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseKeeper` renews leases. */
+/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseExpirer` renews leases. */
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { LeaseId } from "../../base/ids.ts";
 import { runSlice, sortInSlices } from "../../kv/time-slicing.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { LeaseKeeper } from "../background/lease-expiry.ts";
-import type { Answers, Handlers } from "./handlers.ts";
+import type { LeaseExpirer } from "../background/lease-expiry.ts";
+import type { Handlers, Responder } from "./handlers.ts";
 
 export interface LeaseOptions {
   readonly replica: Replica;
-  readonly answers: Answers;
-  readonly leases: LeaseKeeper;
+  readonly responder: Responder;
+  readonly leases: LeaseExpirer;
 }
 
 export function leaseHandlers({
   replica,
-  answers,
+  responder: answers,
   leases,
 }: LeaseOptions): Pick<
   Handlers,
@@ -25,16 +25,16 @@ export function leaseHandlers({
     leaseGrant: async (request, call) => answers.write(leases.grantCommand(request), call),
     leaseRevoke: async ({ id, ifEmpty }, call) => answers.write({ kind: "leaseRevoke", id, ifEmpty }, call),
     leaseKeepAlive: async (request, { deadline, user }) => {
-      if (replica.machine.users.isOn && replica.soft.role !== "leader") {
+      if (replica.machine.users.isEnabled && replica.soft.role !== "leader") {
         // The leader does not know the caller, so this member checks the permissions. After this read, it knows all
         // keys attached to the lease.
         await replica.linearizable(deadline);
-        const refusal = replica.machine.access.refusal(user, request);
-        if (refusal !== undefined) throw refusal;
+        const denial = replica.machine.access.authorize(user, request);
+        if (denial !== undefined) throw denial;
       }
       // etcd's header has the revision before the renewal.
       const { revision } = replica.machine;
-      return answers.answer(await leases.keepAlive(request, deadline), revision);
+      return answers.respond(await leases.keepAlive(request, deadline), revision);
     },
     leaseTimeToLive: async (request, call) => {
       const result = await leases.handle(request, call.deadline);
@@ -43,21 +43,21 @@ export function leaseHandlers({
       const budget = { left: 0 };
       const sorting = sortInSlices([...result.keys], compareBytes, budget);
       const keys = await answers.inSlices({ step: (steps) => runSlice(sorting, budget, steps), close() {} }, call);
-      return answers.answer({ ...result, keys });
+      return answers.respond({ ...result, keys });
     },
     leases: async (request, { deadline, user }) => {
       if (request.by === "expiry" && request.startAfter !== undefined) {
         throw malformedRequest("`after` needs the order by id");
       }
       // Only this member knows the caller, and only the leader knows the remaining TTLs.
-      return answers.answer(await leases.handle({ ...request, user }, deadline));
+      return answers.respond(await leases.handle({ ...request, user }, deadline));
     },
     leaseList: async ({ onlyReadable }, { user }) => {
       const { access, lessor } = replica.machine;
       const leases = lessor.list();
       // etcd's clients get all leases, or an error.
-      const isSeen = (id: LeaseId): boolean => access.seesLease(user, lessor.lookup(id)!);
-      return answers.answer({ kind: "leaseList", leases: onlyReadable === true ? leases.filter(isSeen) : leases });
+      const isSeen = (id: LeaseId): boolean => access.maySeeLease(user, lessor.lookup(id)!);
+      return answers.respond({ kind: "leaseList", leases: onlyReadable === true ? leases.filter(isSeen) : leases });
     },
   };
 }

@@ -9,6 +9,7 @@ import { EMPTY, toByteString } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision } from "../../base/ids.ts";
 import {
+  type AwaitedKey,
   createdAt,
   first,
   isNewLeader,
@@ -17,13 +18,12 @@ import {
   type QueueKind,
   queueKeyOf,
   queueOf,
-  type Sought,
 } from "../../lock-queue/queue.ts";
-import { Wait, type WaitOptions } from "../../lock-queue/retry.ts";
-import { TIDY_MS, Waiters } from "../../lock-queue/waiters.ts";
+import { CallContext, type WaitOptions } from "../../lock-queue/retry.ts";
+import { CLEANUP_TIMEOUT_MS, Waiters } from "../../lock-queue/waiters.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { CallOptions, ServedWatch, WatchOutlet, WatchStreamOptions } from "../../protocol/channel.ts";
-import { type Identity, THE_MEMBER } from "../../protocol/identity.ts";
+import type { CallOptions, ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
+import { type Identity, SYSTEM_USER } from "../../protocol/identity.ts";
 import type { KeyValue, ResponseHeader } from "../../protocol/key-value.ts";
 import type {
   CampaignRequest,
@@ -35,7 +35,7 @@ import type {
   TxnRequest,
 } from "../../protocol/requests.ts";
 import type { QueueResult, Response, ResultOf, TxnResult } from "../../protocol/responses.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { Call, Handlers } from "./handlers.ts";
@@ -54,32 +54,32 @@ export interface QueuesOptions {
   readonly isOwn: (envelope: Envelope) => boolean;
   /** Handles a request as if a client had sent it. */
   readonly call: (request: Request, options: CallOptions, user: Identity) => Promise<Response>;
-  readonly watch: (outlet: WatchOutlet, options: WatchStreamOptions, user: Identity) => ServedWatch;
+  readonly watch: (outlet: WatchSender, options: WatchStreamOptions, user: Identity) => ServedWatch;
 }
 
 interface QueueCallOptions extends CallOptions {
   readonly user: Identity;
 }
 
-export interface QueueAnswer {
+export interface QueueServiceResponse {
   readonly header: ResponseHeader;
   readonly result: QueueResult;
 }
 
-export class Queues implements Part {
+export class Queues implements ReplicaObserver {
   readonly #o: QueuesOptions;
   readonly #waiters = new Waiters();
   /** The waiting calls and observers. */
-  readonly #waiting = new Set<Wait>();
+  readonly #waiting = new Set<CallContext>();
   /** The cleanups of finished calls. */
-  readonly #lasting = new Set<Wait>();
+  readonly #detached = new Set<CallContext>();
   /**
    * By queue key: the call whose request to create the key got no response. If the request is applied later, `token` is
    * the key's create revision. With another create revision, the key belongs to another call with the same lease.
    */
-  readonly #unanswered = new Map<string, { token: Revision | undefined }>();
-  /** Unset while `#unanswered` is empty, so that other writes pay nothing for it. */
-  applied: Part["applied"];
+  readonly #unconfirmed = new Map<string, { token: Revision | undefined }>();
+  /** Unset while `#unconfirmed` is empty, so that other writes pay nothing for it. */
+  onApplied: ReplicaObserver["onApplied"];
   #isStopped = false;
 
   constructor(options: QueuesOptions) {
@@ -91,10 +91,10 @@ export class Queues implements Part {
     return { lock: handle, unlock: handle, campaign: handle, proclaim: handle, resign: handle, leader: handle };
   }
 
-  async handle(request: QueueRequest, options: QueueCallOptions): Promise<QueueAnswer> {
+  async handle(request: QueueRequest, options: QueueCallOptions): Promise<QueueServiceResponse> {
     switch (request.kind) {
       case "lock": {
-        const { queueKey, token, header } = await this.#turn(request, EMPTY, "lock", options);
+        const { queueKey, token, header } = await this.#acquire(request, EMPTY, "lock", options);
         return { header, result: { kind: "lock", key: queueKey.key, token } };
       }
       case "unlock": {
@@ -102,19 +102,19 @@ export class Queues implements Part {
         return { header, result: { kind: "unlock" } };
       }
       case "campaign": {
-        const { queueKey, token, header } = await this.#turn(request, request.value, "election", options);
+        const { queueKey, token, header } = await this.#acquire(request, request.value, "election", options);
         const leader = { name: request.name, key: queueKey.key, revision: token, lease: queueKey.lease };
         return { header, result: { kind: "campaign", leader } };
       }
       case "proclaim": {
-        const { key, lease, ...leader } = given(request.leader);
+        const { key, lease, ...leader } = requireLeaderKey(request.leader);
         const put: RequestOp = { kind: "put", key, value: request.value, lease };
         const { header, result } = await this.#txn([createdAt(key, leader.revision)], [put], options);
         if (!result.succeeded) throw new StoreError("ELECTION_NOT_LEADER");
         return { header, result: { kind: "proclaim" } };
       }
       case "resign": {
-        const { key, revision: token } = given(request.leader);
+        const { key, revision: token } = requireLeaderKey(request.leader);
         const { header } = await this.#txn([createdAt(key, token)], [{ kind: "deleteRange", key }], options);
         return { header, result: { kind: "resign" } };
       }
@@ -130,13 +130,13 @@ export class Queues implements Part {
   /**
    * Streams the leaders of an election to `outlet`. A slow consumer may miss some leaders, but always gets the latest.
    */
-  observe(name: Uint8Array, outlet: WatchOutlet, user: Identity): Pick<ServedWatch, "resume" | "close"> {
+  observe(name: Uint8Array, outlet: WatchSender, user: Identity): Pick<ServedWatch, "resume" | "close"> {
     const isFull = this.#isFull;
-    const wait = this.#begin(this.#waiting, {});
+    const wait = this.#newContext(this.#waiting, {});
     // Do not throw: the request may have been queued on the stream, where no caller would catch the error.
     if (isFull) wait.end(new StoreError("TOO_MANY_REQUESTS"));
     let resumed = (): void => {};
-    const tell = async (): Promise<void> => {
+    const sendLeaders = async (): Promise<void> => {
       using _ = wait;
       const prefix = prefixOf(name, "election");
       let sent: KeyValue | undefined;
@@ -149,7 +149,7 @@ export class Queues implements Part {
             resumed();
           }),
         );
-        const { header, result } = await wait.persist((call) => this.#call(first(prefix), this.#attempt(user, call)));
+        const { header, result } = await wait.retry((call) => this.#call(first(prefix), this.#attempt(user, call)));
         const [kv] = result.kvs;
         if (kv !== undefined && isNewLeader(sent, kv)) {
           outlet.send(leaderUpdate(header, kv));
@@ -157,21 +157,23 @@ export class Queues implements Part {
         }
         // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
         const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
-        await this.#change([{ ...watched, from: header.revision + 1 }], wait, user);
+        await this.#waitForChange([{ ...watched, from: header.revision + 1 }], wait, user);
       }
     };
-    tell().catch((error) => outlet.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })));
+    sendLeaders().catch((error) =>
+      outlet.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
+    );
     return { resume: () => resumed(), close: () => wait.end(new StoreError("CANCELLED")) };
   }
 
-  /** Detects that the request of a call in `#unanswered` was applied late. */
-  #noteLate({ envelope, outcome }: Applied): void {
+  /** Detects that the request of a call in `#unconfirmed` was applied late. */
+  #recordLateApply({ envelope, outcome }: Applied): void {
     if (envelope?.command.kind !== "txn") return;
     // The lock service's writes have no sequence numbers, unlike those of clients.
     if (envelope.clientId !== 0 || !this.#o.isOwn(envelope)) return;
     const [put] = envelope.command.success;
     if (put?.kind !== "put" || !outcome.ok || outcome.result.kind !== "txn" || !outcome.result.succeeded) return;
-    const call = this.#unanswered.get(toByteString(put.key));
+    const call = this.#unconfirmed.get(toByteString(put.key));
     if (call !== undefined) call.token = outcome.result.revision;
   }
 
@@ -183,12 +185,12 @@ export class Queues implements Part {
   /** Call this when no more writes are possible. */
   stop(): void {
     this.#isStopped = true;
-    for (const wait of [...this.#waiting, ...this.#lasting]) wait.end(stopped());
+    for (const wait of [...this.#waiting, ...this.#detached]) wait.end(stopped());
   }
 
   /** Enters the queue, and waits for the lock or the leadership. */
-  async #turn(
-    { name, lease: brought = NO_LEASE }: LockRequest | CampaignRequest,
+  async #acquire(
+    { name, lease: givenLease = NO_LEASE }: LockRequest | CampaignRequest,
     value: Uint8Array,
     kind: QueueKind,
     options: QueueCallOptions,
@@ -196,38 +198,38 @@ export class Queues implements Part {
     prefixOf(name, kind);
     const { user } = options;
     if (this.#isFull) throw new StoreError("TOO_MANY_REQUESTS");
-    using wait = this.#begin(this.#waiting, options);
-    const queueKey = queueKeyOf(name, kind, brought === NO_LEASE ? await this.#grant(user) : brought);
+    using wait = this.#newContext(this.#waiting, options);
+    const queueKey = queueKeyOf(name, kind, givenLease === NO_LEASE ? await this.#grant(user) : givenLease);
     // Limit the time until the call's key is in the queue: if this member cannot serve the call, another member may.
-    const patience = this.#o.clock.after(this.#patienceMs, () => wait.end(new StoreError("TIMEOUT")));
+    const enterTimer = this.#o.clock.after(this.#retryTimeoutMs, () => wait.end(new StoreError("TIMEOUT")));
     const created: { token: Revision | undefined } = { token: undefined };
     try {
-      const turn = await this.#waiters.take(queueKey, value, {
-        wait,
+      const acquisition = await this.#waiters.take(queueKey, value, {
+        context: wait,
         hasCreated: (token) => token === created.token,
-        lasting: (tidying = {}) => this.#begin(this.#lasting, tidying),
+        detached: (cleanupOptions = {}) => this.#newContext(this.#detached, cleanupOptions),
         send: async (request, call) => {
           try {
             return await this.#call(request, this.#attempt(user, call));
           } catch (error) {
             const isLost = request.kind === "txn" && StoreError.is(error) && error.outcome !== "rejected";
             if (isLost) {
-              this.#unanswered.set(toByteString(queueKey.key), created);
-              this.applied = (applied) => this.#noteLate(applied);
+              this.#unconfirmed.set(toByteString(queueKey.key), created);
+              this.onApplied = (applied) => this.#recordLateApply(applied);
             }
             throw error;
           }
         },
-        tidy: (request, call) => this.#call(request, this.#attempt(THE_MEMBER, call)),
-        deletion: (sought) => this.#change(sought, wait, user, true),
-        entered: () => patience.cancel(),
-        revoke: brought === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
+        sendCleanup: (request, call) => this.#call(request, this.#attempt(SYSTEM_USER, call)),
+        deletion: (awaited) => this.#waitForChange(awaited, wait, user, true),
+        entered: () => enterTimer.cancel(),
+        revoke: givenLease === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
       });
-      const { stay, header } = turn;
-      this.#waiters.keep(stay);
-      return { queueKey, token: stay.sharedKey.token, header };
+      const { waiter, header } = acquisition;
+      this.#waiters.keep(waiter);
+      return { queueKey, token: waiter.sharedKey.token, header };
     } finally {
-      patience.cancel();
+      enterTimer.cancel();
     }
   }
 
@@ -239,7 +241,7 @@ export class Queues implements Part {
 
   async #revoke(id: LeaseId): Promise<boolean> {
     try {
-      await this.#call({ kind: "leaseRevoke", id } as const, { timeoutMs: TIDY_MS, user: THE_MEMBER });
+      await this.#call({ kind: "leaseRevoke", id } as const, { timeoutMs: CLEANUP_TIMEOUT_MS, user: SYSTEM_USER });
       return true;
     } catch (error) {
       if (!StoreError.is(error)) throw error;
@@ -251,9 +253,9 @@ export class Queues implements Part {
    * Resolves with the first of these keys that changes, or with undefined if the watch was cancelled, for example by a
    * compaction.
    */
-  #change(
-    sought: readonly (Sought & { readonly rangeEnd?: Uint8Array | undefined })[],
-    wait: Wait,
+  #waitForChange(
+    awaited: readonly (AwaitedKey & { readonly rangeEnd?: Uint8Array | undefined })[],
+    wait: CallContext,
     user: Identity,
     onlyDeletions: boolean = false,
   ): Promise<Uint8Array | undefined> {
@@ -270,7 +272,7 @@ export class Queues implements Part {
         {},
         user,
       );
-      for (const { key, rangeEnd, from } of sought) {
+      for (const { key, rangeEnd, from } of awaited) {
         stream.request({
           kind: "create",
           key,
@@ -284,22 +286,22 @@ export class Queues implements Part {
   }
 
   get #isFull(): boolean {
-    return this.#waiting.size + this.#lasting.size >= WAITING_MAX;
+    return this.#waiting.size + this.#detached.size >= WAITING_MAX;
   }
 
-  get #patienceMs(): number {
+  get #retryTimeoutMs(): number {
     return 3 * this.#o.requestTimeoutMs;
   }
 
-  #begin(among: Set<Wait>, options: WaitOptions): Wait {
+  #newContext(among: Set<CallContext>, options: WaitOptions): CallContext {
     const { clock } = this.#o;
-    // Each call that is entering a queue is in `#lasting`, so no call needs these entries any more.
-    if (this.#lasting.size === 0) {
-      this.#unanswered.clear();
-      this.applied = undefined;
+    // Each call that is entering a queue is in `#detached`, so no call needs these entries any more.
+    if (this.#detached.size === 0) {
+      this.#unconfirmed.clear();
+      this.onApplied = undefined;
     }
-    const patienceMs = among === this.#waiting ? this.#patienceMs : undefined;
-    const wait = new Listed(among, { clock, isTemporary, pauseMs: () => RETRY_MS, patienceMs }, options);
+    const retryTimeoutMs = among === this.#waiting ? this.#retryTimeoutMs : undefined;
+    const wait = new TrackedContext(among, { clock, isRetryable, backoffMs: () => RETRY_MS, retryTimeoutMs }, options);
     if (this.#isStopped) wait.end(stopped());
     return wait;
   }
@@ -325,10 +327,10 @@ export class Queues implements Part {
 }
 
 /** A call context that removes itself from its set when it is disposed. */
-class Listed extends Wait {
-  readonly #among: Set<Wait>;
+class TrackedContext extends CallContext {
+  readonly #among: Set<CallContext>;
 
-  constructor(among: Set<Wait>, ...how: ConstructorParameters<typeof Wait>) {
+  constructor(among: Set<CallContext>, ...how: ConstructorParameters<typeof CallContext>) {
     super(...how);
     this.#among = among;
     among.add(this);
@@ -344,18 +346,18 @@ function stopped(): StoreError {
   return new StoreError("STOPPED", { outcome: "unknown" });
 }
 
-function given(leader: LeaderKey | undefined): LeaderKey {
+function requireLeaderKey(leader: LeaderKey | undefined): LeaderKey {
   if (leader === undefined || leader === null) throw new StoreError("ELECTION_LEADER_MISSING");
   return leader;
 }
 
-function leaderUpdate(header: ResponseHeader, kv: KeyValue): Parameters<WatchOutlet["send"]>[0] {
+function leaderUpdate(header: ResponseHeader, kv: KeyValue): Parameters<WatchSender["send"]>[0] {
   const none = { watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false };
   return { ...none, header, events: [{ type: "put", kv }] };
 }
 
 /** Whether a retry of the same step may succeed. */
-function isTemporary(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   if (!StoreError.is(error)) return false;
   switch (error.code) {
     case "NO_LEADER":

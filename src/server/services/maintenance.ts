@@ -6,15 +6,15 @@ import type { Clock } from "../../platform/clock.ts";
 import type { AlarmRequest, StatsRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, Response, StatsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Answers, Call, Handlers, ReadCall } from "./handlers.ts";
-import { READ_STEPS_PER_TURN } from "./read-scheduler.ts";
+import type { Call, Handlers, ReadCall, Responder } from "./handlers.ts";
+import { READ_STEPS_PER_SLICE } from "./read-scheduler.ts";
 import type { SnapshotSessions } from "./snapshot-sessions.ts";
 import type { MemberStatus } from "./status.ts";
 
 export interface MaintenanceOptions {
   readonly clock: Clock;
   readonly replica: Replica;
-  readonly answers: Answers;
+  readonly responder: Responder;
   readonly snapshots: SnapshotSessions;
   readonly memberStatus: MemberStatus;
   readonly stats: { own(request: StatsRequest): StatsResult; all(request: StatsRequest): Promise<StatsResult> };
@@ -23,7 +23,7 @@ export interface MaintenanceOptions {
 export function maintenanceHandlers({
   clock,
   replica,
-  answers,
+  responder: answers,
   snapshots,
   memberStatus,
   stats,
@@ -31,18 +31,18 @@ export function maintenanceHandlers({
   return {
     alarm: async (request, call) => alarm(replica, answers, request, call),
     hashKv: async (request, call) => {
-      return answers.answer(await hashKv(replica, answers, request.revision ?? 0, call));
+      return answers.respond(await hashKv(replica, answers, request.revision ?? 0, call));
     },
-    snapshot: async (request, { signal }) => answers.answer(await snapshots.handle(request, signal)),
+    snapshot: async (request, { signal }) => answers.respond(await snapshots.handle(request, signal)),
     status: async () => {
       // Respond in a later iteration. Otherwise an embedding application that polls in a loop would block the event
       // loop.
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return answers.answer(memberStatus.statusResult());
+      return answers.respond(memberStatus.statusResult());
     },
     stats: async (request) => {
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return answers.answerWithout(request.own === true ? stats.own(request) : await stats.all(request));
+      return answers.respondWithoutRevision(request.own === true ? stats.own(request) : await stats.all(request));
     },
   };
 }
@@ -50,32 +50,35 @@ export function maintenanceHandlers({
 /** `get` needs no log entry: a linearizable read sees the same alarms (etcd-semantics 7.3). */
 async function alarm(
   replica: Replica,
-  answers: Answers,
+  responder: Responder,
   { action, member = EVERY_MEMBER, alarm }: AlarmRequest,
   { deadline, signal, user }: Call,
 ): Promise<Response> {
   if (action === "get") {
     await replica.linearizable(deadline);
     const { list } = replica.machine.alarms;
-    return answers.answer({ kind: "alarm", alarms: list.filter((one) => alarm === undefined || one.alarm === alarm) });
+    return responder.respond({
+      kind: "alarm",
+      alarms: list.filter((one) => alarm === undefined || one.alarm === alarm),
+    });
   }
-  if (alarm === undefined) return answers.answer({ kind: "alarm", alarms: [] });
+  if (alarm === undefined) return responder.respond({ kind: "alarm", alarms: [] });
   // No member acts on this alarm, so it must not be raised.
   if (action === "activate" && alarm === "corrupt") throw malformedRequest("a corrupt alarm cannot be raised");
-  return answers.write({ kind: "alarm", action, member, alarm }, { deadline, signal, user });
+  return responder.write({ kind: "alarm", action, member, alarm }, { deadline, signal, user });
 }
 
 /** Hashes the records in the order in which the state stores them, so they can be read in bulk. */
 export async function hashKv(
   replica: Replica,
-  answers: Answers,
+  responder: Responder,
   revision: number,
   call: ReadCall,
 ): Promise<HashKvResult> {
   const read = replica.machine.startHashKv(revision);
-  return answers.inSlices(read, call, async () => {
+  return responder.inSlices(read, call, async () => {
     const { next } = read.cursor;
     // `readAhead` finds nothing if the next records are still in memory.
-    return (next && (await replica.readAhead(next.main, next.sub))) || READ_STEPS_PER_TURN;
+    return (next && (await replica.readAhead(next.main, next.sub))) || READ_STEPS_PER_SLICE;
   });
 }

@@ -3,18 +3,18 @@ import { badConfig, StoreError } from "../../base/errors.ts";
 import { type MemberId, memberId } from "../../base/ids.ts";
 import { type Clock, sleep } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
-import { THE_MEMBER } from "../../protocol/identity.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { MemberAddRequest, MemberPromoteRequest } from "../../protocol/requests.ts";
 import type { MembersResult } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Answers, Call, Handlers } from "./handlers.ts";
+import type { Call, Handlers, Responder } from "./handlers.ts";
 
 export interface MembersOptions {
   readonly replica: Replica;
-  readonly answers: Answers;
+  readonly responder: Responder;
   readonly clock: Clock;
   readonly random: Random;
 }
@@ -23,7 +23,7 @@ export interface MembersOptions {
 const HEALTHY_AFTER_MS = 5_000;
 const CHANGE_MS = 500;
 
-type By = Pick<Call, "deadline" | "user">;
+type Caller = Pick<Call, "deadline" | "user">;
 
 export class MemberService {
   readonly #o: MembersOptions;
@@ -36,27 +36,27 @@ export class MemberService {
     Handlers,
     "memberList" | "memberAdd" | "memberRemove" | "memberUpdate" | "memberPromote" | "moveLeader"
   > {
-    const { replica, answers } = this.#o;
+    const { replica, responder: answers } = this.#o;
     return {
       memberList: async ({ linearizable }, { deadline }) => {
         if (linearizable) await replica.linearizable(deadline);
         const { machine, peerClusterId } = replica;
-        return answers.answerWithout({ kind: "members", members: machine.members(), peerClusterId });
+        return answers.respondWithoutRevision({ kind: "members", members: machine.members(), peerClusterId });
       },
-      memberAdd: async (request, call) => answers.answerWithout(await this.#add(request, call)),
-      memberRemove: async ({ id }, call) => answers.answerWithout(await this.#remove(id, call)),
+      memberAdd: async (request, call) => answers.respondWithoutRevision(await this.#add(request, call)),
+      memberRemove: async ({ id }, call) => answers.respondWithoutRevision(await this.#remove(id, call)),
       memberUpdate: async ({ id, peerUrls }, { deadline, user }) => {
         // etcd looks up the member before it validates the URLs.
         await replica.linearizable(deadline);
-        withId(replica.machine.members(), id);
+        requireMember(replica.machine.members(), id);
         const command = { kind: "memberUpdate", id, peerUrls } as const;
         const steps = [{ action: "updateNode", id }] as const;
-        return answers.answerWithout(await replica.changeMembers(command, steps, deadline, user));
+        return answers.respondWithoutRevision(await replica.changeMembers(command, steps, deadline, user));
       },
-      memberPromote: async (request, call) => answers.answerWithout(await this.#promote(request, call)),
+      memberPromote: async (request, call) => answers.respondWithoutRevision(await this.#promote(request, call)),
       moveLeader: async ({ target }, { deadline }) => {
         await this.#moveLeader(target, deadline);
-        return answers.answerWithout({ kind: "moveLeader" });
+        return answers.respondWithoutRevision({ kind: "moveLeader" });
       },
     };
   }
@@ -65,10 +65,10 @@ export class MemberService {
   async servePromote(request: MemberPromoteRequest, deadline: number): Promise<MembersResult> {
     if (this.#o.replica.soft.role !== "leader") throw new StoreError("NOT_LEADER");
     // That member has checked the caller's permissions.
-    return this.#promote(request, { deadline, user: THE_MEMBER });
+    return this.#promote(request, { deadline, user: SYSTEM_USER });
   }
 
-  async #add({ peerUrls, isLearner = false }: MemberAddRequest, { deadline, user }: By): Promise<MembersResult> {
+  async #add({ peerUrls, isLearner = false }: MemberAddRequest, { deadline, user }: Caller): Promise<MembersResult> {
     const { replica, random } = this.#o;
     checkPeerUrls(peerUrls);
     // The new member could never reach this one. It would still count towards the quorum, so all writes would fail.
@@ -78,13 +78,13 @@ export class MemberService {
       );
     }
     const voters = votersOf(replica.machine.members());
-    const quorum = majorityOf(voters.length + 1);
+    const quorum = quorumOf(voters.length + 1);
     const started = startedOf(voters);
     // A single member may add a second voter, although the second voter cannot have started yet (etcd-semantics 7.1).
     if (!isLearner && started < quorum && !(started === 1 && voters.length === 1)) {
       throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
     }
-    if (voters.length > 1) await this.#healthy(voters, quorum, deadline);
+    if (voters.length > 1) await this.#requireHealthy(voters, quorum, deadline);
     const id = memberId(randomId(random));
     return replica.changeMembers(
       { kind: "memberAdd", id, name: "", peerUrls, clientUrls: [], isLearner },
@@ -94,37 +94,37 @@ export class MemberService {
     );
   }
 
-  async #remove(id: MemberId, { deadline, user }: By): Promise<MembersResult> {
+  async #remove(id: MemberId, { deadline, user }: Caller): Promise<MembersResult> {
     const { replica } = this.#o;
     const members = replica.machine.members();
-    const target = withId(members, id);
+    const target = requireMember(members, id);
     if (!target.isLearner) {
       const left = votersOf(members).filter((member) => member.id !== id);
-      const quorum = majorityOf(left.length);
+      const quorum = quorumOf(left.length);
       if (startedOf(left) < quorum) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
-      if (this.#isConnected(id)) await this.#healthy(left, quorum, deadline);
+      if (this.#isConnected(id)) await this.#requireHealthy(left, quorum, deadline);
     }
     return replica.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, user);
   }
 
   /** Only the leader knows how far a learner has caught up, so other members forward the request (thesis 4.2.1). */
-  async #promote(request: MemberPromoteRequest, { deadline, user }: By): Promise<MembersResult> {
+  async #promote(request: MemberPromoteRequest, { deadline, user }: Caller): Promise<MembersResult> {
     const { replica } = this.#o;
     const { id } = request;
     const { role, leader } = replica.soft;
     if (role !== "leader") {
       if (leader === undefined) throw new StoreError("NO_LEADER");
-      return replica.ask(leader, request, deadline);
+      return replica.callPeer(leader, request, deadline);
     }
     await replica.linearizable(deadline);
     const members = replica.machine.members();
-    const target = withId(members, id);
+    const target = requireMember(members, id);
     if (target.isLearner) {
       const { progress, lastIndex } = replica.status();
       const match = progress.find((peer) => peer.id === id)?.match ?? 0;
       if (match < 0.9 * lastIndex) throw new StoreError("MEMBER_LEARNER_NOT_READY");
       const voters = votersOf(members);
-      if (startedOf([...voters, target]) < majorityOf(voters.length + 1)) {
+      if (startedOf([...voters, target]) < quorumOf(voters.length + 1)) {
         throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
       }
     }
@@ -160,7 +160,7 @@ export class MemberService {
    * Throws `UNHEALTHY` unless enough of these members are connected. If their connections are too recent, waits as long
    * as the deadline allows: an operator may replace a lost member right after a restart of the whole cluster.
    */
-  async #healthy(members: readonly Member[], needed: number, deadline: number): Promise<void> {
+  async #requireHealthy(members: readonly Member[], needed: number, deadline: number): Promise<void> {
     const { clock, replica } = this.#o;
     for (;;) {
       const others = members.filter(({ id }) => id !== replica.id).map(({ id }) => replica.connectedSince(id));
@@ -177,7 +177,7 @@ export class MemberService {
   }
 }
 
-function withId(members: readonly Member[], id: MemberId): Member {
+function requireMember(members: readonly Member[], id: MemberId): Member {
   const member = members.find((each) => each.id === id);
   if (member === undefined) throw new StoreError("MEMBER_NOT_FOUND");
   return member;
@@ -186,4 +186,4 @@ function withId(members: readonly Member[], id: MemberId): Member {
 const votersOf = (members: readonly Member[]): readonly Member[] => members.filter(({ isLearner }) => !isLearner);
 /** A member has no name until it has run for the first time. */
 const startedOf = (members: readonly Member[]): number => members.filter(({ name }) => name !== "").length;
-const majorityOf = (count: number): number => Math.floor(count / 2) + 1;
+const quorumOf = (count: number): number => Math.floor(count / 2) + 1;

@@ -1,6 +1,6 @@
 import type { Member } from "../../protocol/key-value.ts";
 
-export interface MissingMajority {
+export interface LostQuorum {
   /** Such as "1 of 3 members answers (n2). Nobody can write until n1 or n3 runs". */
   readonly text: string;
   /** The members that do not respond. */
@@ -8,18 +8,15 @@ export interface MissingMajority {
 }
 
 /** Describes a lost quorum. Undefined if the members that are up form a quorum. */
-export function missingMajority(
-  members: readonly Member[],
-  isUp: (member: Member) => boolean,
-): MissingMajority | undefined {
+export function lostQuorum(members: readonly Member[], isUp: (member: Member) => boolean): LostQuorum | undefined {
   const voters = members.filter(({ isLearner }) => !isLearner).sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
   const up = voters.filter(isUp).map(nameOf);
   const names = voters.filter((member) => !isUp(member)).map(nameOf);
   const lacking = Math.floor(voters.length / 2) + 1 - up.length;
   if (lacking <= 0) return undefined;
-  const answering = `${up.length} of ${voters.length} members ${up.length === 1 ? "answers" : "answer"}`;
+  const responding = `${up.length} of ${voters.length} members ${up.length === 1 ? "answers" : "answer"}`;
   const who = up.length === 0 ? "" : ` (${up.join(", ")})`;
-  return { text: `${answering}${who}. Nobody can write until ${needed(lacking, names)}`, names };
+  return { text: `${responding}${who}. Nobody can write until ${needed(lacking, names)}`, names };
 }
 
 function needed(count: number, names: readonly string[]): string {

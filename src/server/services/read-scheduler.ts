@@ -7,9 +7,9 @@ import type { Clock } from "../../platform/clock.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
 
 /** How many keys a read visits before it yields to other requests: about a millisecond's work. */
-export const READ_STEPS_PER_TURN = 1_000;
+export const READ_STEPS_PER_SLICE = 1_000;
 /** The steps of all reads together in one event loop iteration. */
-const ALL_STEPS_PER_TURN = 8_000;
+const ALL_STEPS_PER_ITERATION = 8_000;
 
 export interface Steps<R> {
   step(budget: number): R | undefined;
@@ -48,7 +48,7 @@ export class ReadScheduler {
     let heldBytes = 0;
     try {
       for (;;) {
-        const given = prepare === undefined ? READ_STEPS_PER_TURN : await prepare();
+        const given = prepare === undefined ? READ_STEPS_PER_SLICE : await prepare();
         const mustWait = this.#isPaused || this.#waiting.size > 0;
         if (mustWait) await new Promise<void>((resolve) => this.#waiting.add(resolve));
         try {
@@ -82,13 +82,13 @@ export class ReadScheduler {
    */
   #admit(read: object): void {
     this.#holding.add(read);
-    if (this.#budget.hasRoomForReads || this.#holding.values().next().value === read) return;
+    if (this.#budget.hasCapacityForReads || this.#holding.values().next().value === read) return;
     throw new StoreError("TOO_MANY_REQUESTS");
   }
 
   #next(): void {
     if (this.#isPaused) return;
-    if (this.#steps >= ALL_STEPS_PER_TURN) {
+    if (this.#steps >= ALL_STEPS_PER_ITERATION) {
       this.#isPaused = true;
       this.#clock.defer(() => {
         this.#isPaused = false;

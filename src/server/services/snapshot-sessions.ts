@@ -8,11 +8,11 @@ import { EMPTY, viewOf } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
-import { type Clock, patience, type Timer } from "../../platform/clock.ts";
+import { type Clock, pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import type { SnapshotRequest } from "../../protocol/requests.ts";
 import type { SnapshotPartResult } from "../../protocol/responses.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { decodeMeta, META_KEY } from "../../state-machine/records.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
@@ -22,14 +22,14 @@ const SESSIONS_MAX = 4;
 /** A session expires after this long without a request. */
 const IDLE_MS = 30_000;
 /** The maximum lifetime of a session. */
-const LIFE_MS = 3_600_000;
+const LIFETIME_MS = 3_600_000;
 
 export interface SnapshotSessionsHost {
   readonly clock: Clock;
   readonly random: Random;
   readonly replica: Pick<Replica, "id" | "peerClusterId" | "snapshot" | "soft" | "stateBytes">;
   /** The maximum lifetime of a session. Default: an hour. */
-  readonly lifeMs?: number | undefined;
+  readonly lifetimeMs?: number | undefined;
 }
 
 interface SnapshotSession {
@@ -38,7 +38,7 @@ interface SnapshotSession {
   readonly revision: number;
   readonly estimatedBytes: number;
   readonly pieces: AsyncIterator<Uint8Array, void, undefined>;
-  readonly life: Timer;
+  readonly lifetime: Timer;
   idle: Timer;
   part: number;
   /** A part is being read. */
@@ -46,7 +46,7 @@ interface SnapshotSession {
   closed: boolean;
 }
 
-export class SnapshotSessions implements Part {
+export class SnapshotSessions implements ReplicaObserver {
   readonly #host: SnapshotSessionsHost;
   readonly #sessions = new Map<number, SnapshotSession>();
   /**
@@ -125,7 +125,7 @@ export class SnapshotSessions implements Part {
         revision: meta.revision,
         estimatedBytes,
         pieces: snapshotPieces(head, state)[Symbol.asyncIterator](),
-        life: clock.after(this.#host.lifeMs ?? LIFE_MS, () => this.#close(session)),
+        lifetime: clock.after(this.#host.lifetimeMs ?? LIFETIME_MS, () => this.#close(session)),
         idle: this.#idle(id),
         part: 0,
         busy: false,
@@ -178,7 +178,7 @@ export class SnapshotSessions implements Part {
   }
 
   #idle(id: number): Timer {
-    return patience(this.#host.clock, IDLE_MS, () => {
+    return pauseAwareTimeout(this.#host.clock, IDLE_MS, () => {
       const session = this.#sessions.get(id);
       if (session !== undefined) this.#close(session);
     });
@@ -188,7 +188,7 @@ export class SnapshotSessions implements Part {
     if (session.closed) return;
     session.closed = true;
     this.#sessions.delete(session.id);
-    session.life.cancel();
+    session.lifetime.cancel();
     session.idle.cancel();
     // First close the iterator, which finishes its current read, then close the state.
     void Promise.resolve(session.pieces.return?.())

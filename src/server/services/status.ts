@@ -5,9 +5,9 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { StatusResult } from "../../protocol/responses.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
 import type { SoftState } from "../../raft/ready.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { QuotaKeeper } from "../background/quota.ts";
+import type { QuotaEnforcer } from "../background/quota.ts";
 
 export interface ServerStatus {
   readonly id: MemberId;
@@ -28,13 +28,13 @@ export interface ServerStatus {
 export interface MemberStatusOptions {
   readonly clock: Clock;
   readonly replica: Replica;
-  readonly quota: QuotaKeeper;
+  readonly quota: QuotaEnforcer;
 }
 
 /** How often the sizes of the databases are measured. */
 const MEASURE_MS = 5_000;
 
-export class MemberStatus implements Part {
+export class MemberStatus implements ReplicaObserver {
   readonly #o: MemberStatusOptions;
   #leader: MemberId | undefined;
   /** The number of leader changes seen. */
@@ -60,13 +60,13 @@ export class MemberStatus implements Part {
   }
 
   /** Counts only changes to another member: after an election without a winner, the old leader may be re-elected. */
-  led({ leader }: SoftState): void {
+  onRoleChange({ leader }: SoftState): void {
     if (leader === undefined || leader === this.#leader) return;
     this.#leader = leader;
     this.leaderChanges += 1;
   }
 
-  replaced(): void {
+  onSnapshotInstalled(): void {
     this.snapshotsInstalled += 1;
   }
 

@@ -18,7 +18,7 @@
  * unsynced ones are split into two lanes by where they read: `live` from memory, and `behind` from the database.
  */
 import { toByteString } from "../../base/bytes.ts";
-import { FAILURES } from "../../base/errors.ts";
+import { ERRORS } from "../../base/errors.ts";
 import type { Budget, Slices } from "../../kv/time-slicing.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
@@ -58,7 +58,7 @@ export interface WatchHubOptions {
 
 /** etcd's cancel reasons for a rejected create request. */
 const REASON = {
-  compacted: FAILURES.COMPACTED.message,
+  compacted: ERRORS.COMPACTED.message,
   emptyRange: "mvcc: watcher range is empty",
   duplicateId: "mvcc: duplicate watch ID provided on the WatchStream",
 } as const;
@@ -75,7 +75,7 @@ const MATCH_STEPS = 2_048;
 const LIVE_STEPS = 2_048;
 const BEHIND_STEPS = 256;
 /** How many watchers may get a progress notification per event loop iteration. */
-const TELL_STEPS = 256;
+const PROGRESS_STEPS = 256;
 
 const NO_EVENTS: readonly WireEvent[] = [];
 
@@ -97,7 +97,7 @@ class Cursor {
   /** The first change of that revision that was not delivered. */
   sub = 0;
   /** While a revision is delivered in fragments: the revision in the header of each fragment. */
-  stamp: number | undefined;
+  headerRevision: number | undefined;
   /** Everything is delivered. The next change wakes the watcher. */
   synced = false;
   /** The watcher was canceled because of a compaction. Its id stays taken until the client cancels it. */
@@ -133,7 +133,7 @@ class Cursor {
 }
 
 /** The last batch of the live lane, cached. Thousands of watchers of one key share this batch, which is read once. */
-interface Shared {
+interface SharedBatch {
   readonly selection: WatchSelection;
   readonly fragment: boolean;
   readonly from: Pick<Batch, "next" | "sub">;
@@ -172,19 +172,19 @@ export class WatchHub {
   readonly #matchBudget: Budget = { left: 0 };
   #matching: { readonly slices: Slices<true>; readonly unpin: () => void } | undefined;
   #source: WatchSource;
-  #shared: Shared | undefined;
+  #shared: SharedBatch | undefined;
   /** All watchers of changes up to this revision were woken. */
   #seen: number;
   /**
    * Watchers whose client knows only revisions below this one get a progress notification. Otherwise the next
    * compaction may remove the revisions from which they would resume.
    */
-  #tellBelow = 0;
+  #compactionNotifyBelow = 0;
   #compacted = -1;
-  /** Like `#tellBelow`, but set by `notifyBelow`. It also applies to streams with `unrequestedProgress`. */
+  /** Like `#compactionNotifyBelow`, but set by `notifyBelow`. It also applies to streams with `unrequestedProgress`. */
   #notifyBelow = 0;
   /** Watchers that were not checked since the last compaction or `notifyBelow`. */
-  #toTell: Iterator<Cursor> | undefined;
+  #progressQueue: Iterator<Cursor> | undefined;
   #scheduled = false;
   #stopped = false;
 
@@ -196,7 +196,7 @@ export class WatchHub {
     this.#progressIntervalMs = Math.max(100, options.progressIntervalMs ?? PROGRESS_INTERVAL_MS);
     this.#fragmentBytes = options.fragmentBytes ?? FRAGMENT_BYTES;
     this.#seen = options.source.store.revision;
-    this.#tellLate();
+    this.#notifyAfterCompaction();
   }
 
   get streams(): number {
@@ -240,7 +240,7 @@ export class WatchHub {
     if (this.#stopped) return;
     const { store } = this.#source;
     const isCompacted = this.#compacted !== store.compactRevision;
-    if (isCompacted) this.#tellLate();
+    if (isCompacted) this.#notifyAfterCompaction();
     else if (this.#seen === store.revision) return;
     else if (this.#index.size === 0 && this.#matching === undefined) {
       this.#seen = store.revision;
@@ -252,13 +252,13 @@ export class WatchHub {
 
   /** A snapshot replaced the state. Each watcher keeps its next revision, or is canceled as compacted (B51). */
   replace(source: WatchSource): void {
-    this.#endReads();
+    this.#abortReads();
     for (const stream of this.#streams) {
       for (const cursor of stream.cursors()) if (cursor.synced) cursor.next = Math.max(cursor.next, this.#seen + 1);
     }
     this.#source = source;
     this.#seen = source.store.revision;
-    this.#tellLate();
+    this.#notifyAfterCompaction();
     for (const stream of this.#streams) {
       for (const cursor of stream.cursors()) {
         cursor.synced = false;
@@ -272,24 +272,24 @@ export class WatchHub {
   notifyBelow(revision: number): void {
     if (revision <= this.#notifyBelow) return;
     this.#notifyBelow = revision;
-    this.#toTell = this.#cursors();
+    this.#progressQueue = this.#cursors();
     this.#schedule();
   }
 
   /** Like `notifyBelow` with the newest revision, but synchronous, because the streams are closed next. */
   notifyBeforeStop(): void {
     this.#notifyBelow = this.#seen;
-    for (const cursor of this.#cursors()) if (cursor.synced) this.#tell(cursor);
+    for (const cursor of this.#cursors()) if (cursor.synced) this.#notifyProgress(cursor);
   }
 
   /** Does not notify the clients. */
   stop(): void {
     this.#stopped = true;
     for (const stream of this.#streams) stream.close();
-    this.#endReads();
+    this.#abortReads();
   }
 
-  #endReads(): void {
+  #abortReads(): void {
     this.#shared = undefined;
     this.#matching?.unpin();
     this.#matching = undefined;
@@ -336,7 +336,7 @@ export class WatchHub {
 
   #isLive({ next, resumed }: Cursor): boolean {
     const { history, compactRevision } = this.#source.store;
-    // A resumed watcher may need `#passOver`, which visits all keys of a range. That must not delay new events.
+    // A resumed watcher may need `#skipCompacted`, which visits all keys of a range. That must not delay new events.
     return next >= history.first && !(resumed && next < compactRevision);
   }
 
@@ -344,27 +344,27 @@ export class WatchHub {
    * After a compaction, idle watchers with `progressNotify` get a progress notification. Otherwise a client that
    * reconnects would resume at a compacted revision and lose its watch.
    */
-  #tellLate(): void {
+  #notifyAfterCompaction(): void {
     const { compactRevision, revision } = this.#source.store;
     this.#compacted = compactRevision;
-    this.#tellBelow = Math.ceil((compactRevision + revision) / 2);
-    this.#toTell = this.#cursors();
+    this.#compactionNotifyBelow = Math.ceil((compactRevision + revision) / 2);
+    this.#progressQueue = this.#cursors();
   }
 
   *#cursors(): Generator<Cursor, void, undefined> {
     for (const stream of this.#streams) yield* stream.cursors();
   }
 
-  #tellSome(): void {
-    for (let left = TELL_STEPS; left > 0 && this.#toTell !== undefined; left--) {
-      const { done, value } = this.#toTell.next();
-      if (done === true) this.#toTell = undefined;
-      else if (value.synced) this.#tell(value);
+  #notifySome(): void {
+    for (let left = PROGRESS_STEPS; left > 0 && this.#progressQueue !== undefined; left--) {
+      const { done, value } = this.#progressQueue.next();
+      if (done === true) this.#progressQueue = undefined;
+      else if (value.synced) this.#notifyProgress(value);
     }
   }
 
   /** Sends a progress notification if one is due. The watcher has seen everything up to `#seen`. */
-  #tell(cursor: Cursor): void {
+  #notifyProgress(cursor: Cursor): void {
     const { stream } = cursor;
     if (this.#seen <= cursor.sentRevision || !this.#needsProgress(cursor)) return;
     if (stream.accepts(cursor)) {
@@ -379,7 +379,7 @@ export class WatchHub {
   }
 
   #needsProgress({ progressNotify, sentRevision, start, stream }: Cursor): boolean {
-    if (progressNotify) return sentRevision < this.#tellBelow || sentRevision < this.#notifyBelow;
+    if (progressNotify) return sentRevision < this.#compactionNotifyBelow || sentRevision < this.#notifyBelow;
     if (!stream.unrequestedProgress) return false;
     // Without a start revision, etcd's Go client resumes at the revision of the `created` response, not after it.
     const resumeAt = start > 0 ? sentRevision + 1 : sentRevision;
@@ -435,7 +435,7 @@ export class WatchHub {
       if (this.#stopped) return;
       this.#guarded(() => {
         this.#match();
-        this.#tellSome();
+        this.#notifySome();
         this.#work(this.#live, LIVE_STEPS);
         this.#work(this.#behind, BEHIND_STEPS);
       });
@@ -445,7 +445,9 @@ export class WatchHub {
 
   #hasWork(): boolean {
     const isBusy = ({ queue, reading }: Lane): boolean => queue.size > 0 || reading !== undefined;
-    return this.#matching !== undefined || this.#toTell !== undefined || isBusy(this.#live) || isBusy(this.#behind);
+    return (
+      this.#matching !== undefined || this.#progressQueue !== undefined || isBusy(this.#live) || isBusy(this.#behind)
+    );
   }
 
   #guarded(work: () => void): void {
@@ -467,7 +469,7 @@ export class WatchHub {
         if (cursor === undefined) return;
         lane.queue.delete(cursor);
         lane.budget.left -= 1;
-        this.#begin(lane, cursor);
+        this.#startRead(lane, cursor);
         continue;
       }
       const { cursor, revision, slices, unpin } = lane.reading;
@@ -476,7 +478,7 @@ export class WatchHub {
       unpin();
       lane.reading = undefined;
       if (value === undefined) {
-        this.#endCompacted(cursor);
+        this.#cancelCompacted(cursor);
         continue;
       }
       const { selection, fragment, next, sub } = cursor;
@@ -485,15 +487,15 @@ export class WatchHub {
     }
   }
 
-  #begin(lane: Lane, cursor: Cursor): void {
+  #startRead(lane: Lane, cursor: Cursor): void {
     const { store } = this.#source;
     if (!cursor.stream.accepts(cursor)) {
       cursor.stream.wait(cursor);
     } else if (cursor.next < store.compactRevision && !cursor.resumed) {
-      this.#endCompacted(cursor);
+      this.#cancelCompacted(cursor);
     } else if (cursor.next > store.revision) {
       cursor.synced = true;
-      this.#tell(cursor);
+      this.#notifyProgress(cursor);
     } else if (this.#isLive(cursor) !== (lane === this.#live)) {
       // While the watcher waited, the history evicted its next revision.
       this.#enqueue(cursor);
@@ -504,7 +506,7 @@ export class WatchHub {
       this.#deliver(cursor, batch);
     } else if (cursor.next < store.compactRevision) {
       const at = store.compactRevision;
-      const slices = this.#passOver(cursor, at, lane.budget);
+      const slices = this.#skipCompacted(cursor, at, lane.budget);
       lane.reading = { cursor, revision: store.revision, slices, unpin: store.pin(at) };
     } else {
       const { pinned, unpin } = pinFor(this.#source, cursor.next);
@@ -517,12 +519,12 @@ export class WatchHub {
   /**
    * Returns an empty batch up to the compact revision `at` if the watcher's keys did not change up to that revision.
    */
-  *#passOver({ selection, next }: Cursor, at: number, budget: Budget): Slices<Batch | undefined> {
-    const isQuiet = yield* this.#source.store.isQuiet(selection.span, next, at, budget);
-    return isQuiet ? { events: [], bytes: 0, next: at + 1, sub: 0, isLive: false } : undefined;
+  *#skipCompacted({ selection, next }: Cursor, at: number, budget: Budget): Slices<Batch | undefined> {
+    const isUnchanged = yield* this.#source.store.isUnchanged(selection.span, next, at, budget);
+    return isUnchanged ? { events: [], bytes: 0, next: at + 1, sub: 0, isLive: false } : undefined;
   }
 
-  #endCompacted(cursor: Cursor): void {
+  #cancelCompacted(cursor: Cursor): void {
     const { compactRevision } = this.#source.store;
     cursor.compacted = true;
     this.#index.remove(cursor.selection.span, cursor);
@@ -546,18 +548,19 @@ export class WatchHub {
     const last = events[events.length - 1];
     // All fragments of a revision have the same revision in their headers.
     const lastRevision = sub > 0 ? next : last?.kv.modRevision;
-    const stamp = cursor.stamp ?? (isLive && lastRevision !== undefined ? lastRevision : this.#source.store.revision);
-    const hasBegun = cursor.stamp !== undefined;
+    const headerRevision =
+      cursor.headerRevision ?? (isLive && lastRevision !== undefined ? lastRevision : this.#source.store.revision);
+    const hasBegun = cursor.headerRevision !== undefined;
     cursor.next = next;
     cursor.sub = sub;
-    cursor.stamp = sub > 0 ? stamp : undefined;
+    cursor.headerRevision = sub > 0 ? headerRevision : undefined;
     // If fragments of a revision were sent, the last one must follow, even if a compaction has removed its events.
     if (last !== undefined || hasBegun) {
       cursor.hadEvents = true;
       if (sub === 0 && last !== undefined) cursor.sentRevision = last.kv.modRevision;
-      if (sub > 0) cursor.stream.send(cursor.id, stamp, { events, fragment: true });
-      else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendParts(cursor, stamp, events);
-      else cursor.stream.send(cursor.id, stamp, { events });
+      if (sub > 0) cursor.stream.send(cursor.id, headerRevision, { events, fragment: true });
+      else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendFragments(cursor, headerRevision, events);
+      else cursor.stream.send(cursor.id, headerRevision, { events });
     }
     // The sink may have canceled the watcher.
     if (!cursor.stream.has(cursor)) return;
@@ -566,10 +569,10 @@ export class WatchHub {
       return;
     }
     cursor.synced = true;
-    this.#tell(cursor);
+    this.#notifyProgress(cursor);
   }
 
-  #sendParts(cursor: Cursor, revision: number, events: readonly WireEvent[]): void {
+  #sendFragments(cursor: Cursor, revision: number, events: readonly WireEvent[]): void {
     let from = 0;
     let bytes = 0;
     for (let i = 0; i < events.length; i++) {
@@ -652,7 +655,7 @@ export class ServerWatchStream {
     else if (!span.single && span.low >= span.high) cancelReason = REASON.emptyRange;
     else if (watchId !== 0 && this.#cursors.has(watchId)) cancelReason = REASON.duplicateId;
     if (cancelReason !== undefined) {
-      this.refuse(cancelReason);
+      this.reject(cancelReason);
       return;
     }
     let id = watchId;
@@ -665,17 +668,17 @@ export class ServerWatchStream {
     const cursor = this.#closed ? undefined : this.#host.create(request, id, mayRead);
     if (cursor === undefined) return;
     this.#cursors.set(id, cursor);
-    if (cursor.progressNotify) this.#timer ??= this.#host.every(() => this.#notify());
+    if (cursor.progressNotify) this.#timer ??= this.#host.every(() => this.#notifyIdleWatchers());
   }
 
-  refuse(cancelReason: string): void {
+  reject(cancelReason: string): void {
     this.send(-1, this.#host.revision(), { created: true, canceled: true, cancelReason });
   }
 
-  /** Cancels each watcher for which `reasonToEnd` returns a reason. Watchers that get only readable keys stay. */
-  keepOnly(reasonToEnd: (span: Span) => string | undefined): void {
+  /** Cancels each watcher for which `reasonToCancel` returns a reason. Watchers that get only readable keys stay. */
+  cancelWhere(reasonToCancel: (span: Span) => string | undefined): void {
     for (const { id, selection } of [...this.#cursors.values()]) {
-      const reason = selection.mayRead === undefined ? reasonToEnd(selection.span) : undefined;
+      const reason = selection.mayRead === undefined ? reasonToCancel(selection.span) : undefined;
       if (reason !== undefined) this.cancel(id, reason);
     }
   }
@@ -773,7 +776,7 @@ export class ServerWatchStream {
     this.resume();
   }
 
-  #notify(): void {
+  #notifyIdleWatchers(): void {
     const revision = this.#host.progress();
     for (const cursor of this.#cursors.values()) {
       if (!cursor.progressNotify) continue;

@@ -3,19 +3,19 @@
  * watcher, and after each change of users, roles or permissions.
  */
 import { EMPTY } from "../../base/bytes.ts";
-import { FAILURES, StoreError } from "../../base/errors.ts";
+import { ERRORS, StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
-import { type Identity, NO_LOGIN, NOBODY, TOKEN_OVER } from "../../protocol/identity.ts";
+import { ANONYMOUS, type Identity, INVALID_AUTH_TOKEN, USER_EMPTY } from "../../protocol/identity.ts";
 import { selecting } from "../../protocol/range.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { WatchCreate } from "../../protocol/watch.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Logins } from "../auth/authenticator.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
 import type { ServerWatchStream } from "./hub.ts";
 
-export interface WatchRightsOptions {
+export interface WatchPermissionsOptions {
   readonly replica: Replica;
-  readonly logins: Logins;
+  readonly authenticator: Authenticator;
   readonly clock: Clock;
   /** How long a new watcher may wait for a permission that this member has not applied yet. */
   readonly requestTimeoutMs: number;
@@ -24,19 +24,19 @@ export interface WatchRightsOptions {
 /** The maximum number of requests per stream that are queued during a permission check. */
 const WAITING_MAX = 1_024;
 
-export class WatchRights {
-  readonly #o: WatchRightsOptions;
+export class WatchPermissions {
+  readonly #o: WatchPermissionsOptions;
   readonly #identity: Identity;
   readonly #stream: ServerWatchStream;
   readonly #asEtcd: boolean;
   /** The caller's user. Decides which changes a watcher with `onlyReadable` gets. */
-  #user: number = NOBODY;
+  #user: number = ANONYMOUS;
   readonly #mayRead = (key: Uint8Array): boolean => this.#o.replica.machine.access.mayReadKeys(this.#user, [key]);
   /** Requests that are queued during a permission check, because clients rely on the order of responses. */
   #waiting: (() => void)[] | undefined;
 
   /** `asEtcd`: the cancel reasons are read by an etcd client. */
-  constructor(options: WatchRightsOptions, identity: Identity, stream: ServerWatchStream, asEtcd: boolean) {
+  constructor(options: WatchPermissionsOptions, identity: Identity, stream: ServerWatchStream, asEtcd: boolean) {
     this.#o = options;
     this.#asEtcd = asEtcd;
     this.#identity = identity;
@@ -52,11 +52,11 @@ export class WatchRights {
 
   create(request: WatchCreate): void {
     const create = (): void => this.#stream.create(request, request.onlyReadable === true ? this.#mayRead : undefined);
-    if (this.#refusal(request) === undefined) {
+    if (this.#denial(request) === undefined) {
       create();
       return;
     }
-    const { replica, logins, clock, requestTimeoutMs } = this.#o;
+    const { replica, authenticator: logins, clock, requestTimeoutMs } = this.#o;
     const deadline = clock.now() + requestTimeoutMs;
     this.#waiting = [];
     (logins.isAuthenticated(this.#identity)
@@ -67,9 +67,9 @@ export class WatchRights {
       // event loop iteration.
       .catch(() => new Promise<void>((resolve) => clock.defer(resolve)))
       .then(() => {
-        const refusal = this.#refusal(request);
-        if (refusal === undefined) create();
-        else this.#stream.refuse(this.#reasonOf(refusal));
+        const denial = this.#denial(request);
+        if (denial === undefined) create();
+        else this.#stream.reject(this.#reasonOf(denial));
         const waiting = this.#waiting ?? [];
         this.#waiting = undefined;
         while (waiting.length > 0 && this.#waiting === undefined) waiting.shift()!();
@@ -88,14 +88,14 @@ export class WatchRights {
    */
   check(): StoreError | undefined {
     const { machine } = this.#o.replica;
-    if (!machine.users.isOn) return undefined;
+    if (!machine.users.isEnabled) return undefined;
     try {
-      const user = this.#o.logins.userOf(this.#identity);
-      if (user === NOBODY) return new StoreError("UNAUTHENTICATED", { message: NO_LOGIN });
+      const user = this.#o.authenticator.userOf(this.#identity);
+      if (user === ANONYMOUS) return new StoreError("UNAUTHENTICATED", { message: USER_EMPTY });
       this.#user = user;
-      this.#stream.keepOnly((span) => {
-        const refusal = machine.access.refusal(user, { kind: "range", ...selecting(span) });
-        return refusal === undefined ? undefined : this.#reasonOf(refusal);
+      this.#stream.cancelWhere((span) => {
+        const denial = machine.access.authorize(user, { kind: "range", ...selecting(span) });
+        return denial === undefined ? undefined : this.#reasonOf(denial);
       });
       return undefined;
     } catch (error) {
@@ -104,7 +104,7 @@ export class WatchRights {
     }
   }
 
-  #refusal({ key, rangeEnd, onlyReadable }: WatchCreate): StoreError | undefined {
+  #denial({ key, rangeEnd, onlyReadable }: WatchCreate): StoreError | undefined {
     const first = key.length === 0 ? Uint8Array.of(0) : key;
     try {
       // Every user may list the keys that it can read. So every user may watch them too.
@@ -112,7 +112,7 @@ export class WatchRights {
         onlyReadable === true
           ? { kind: "children", prefix: first, separator: EMPTY, startAfter: EMPTY }
           : { kind: "range", key: first, rangeEnd };
-      this.#user = this.#o.logins.admit(request, this.#identity);
+      this.#user = this.#o.authenticator.admit(request, this.#identity);
       return undefined;
     } catch (error) {
       if (StoreError.is(error)) return error;
@@ -126,7 +126,11 @@ export class WatchRights {
    */
   #reasonOf({ code, message }: StoreError): string {
     const isDenied = code === "PERMISSION_DENIED";
-    const status = isDenied ? "PermissionDenied" : message === TOKEN_OVER ? "Unauthenticated" : "InvalidArgument";
-    return `rpc error: code = ${status} desc = ${isDenied && this.#asEtcd ? FAILURES[code].message : message}`;
+    const status = isDenied
+      ? "PermissionDenied"
+      : message === INVALID_AUTH_TOKEN
+        ? "Unauthenticated"
+        : "InvalidArgument";
+    return `rpc error: code = ${status} desc = ${isDenied && this.#asEtcd ? ERRORS[code].message : message}`;
   }
 }

@@ -50,7 +50,7 @@ const BATCH_REVISIONS = 1_000;
  * A revision with more events than this is split, if the watcher accepts fragments. Otherwise a range delete of a
  * million keys would block the event loop while it is encoded.
  */
-const PART_EVENTS = 1_024;
+const FRAGMENT_EVENTS = 1_024;
 
 /** A span with at most this many keys is read key by key, a wider one revision by revision. */
 const NARROW_KEYS = 1_024;
@@ -77,7 +77,7 @@ export class BatchReader {
   readonly #pinned: number;
   readonly #budget: Budget;
   /** The size of a fragment in bytes. Undefined: revisions are not split. */
-  #partBytes: number | undefined;
+  #fragmentBytes: number | undefined;
   /** Where an earlier batch ended within the first revision. */
   #from: number;
 
@@ -87,7 +87,7 @@ export class BatchReader {
     from: Pick<Batch, "next" | "sub">,
     pinned: number,
     budget: Budget,
-    partBytes?: number,
+    fragmentBytes?: number,
   ) {
     this.#source = source;
     this.#selection = selection;
@@ -95,7 +95,7 @@ export class BatchReader {
     this.#pinned = pinned;
     this.#budget = budget;
     this.#from = from.sub;
-    this.#partBytes = partBytes === undefined ? undefined : Math.min(partBytes, BATCH_BYTES);
+    this.#fragmentBytes = fragmentBytes === undefined ? undefined : Math.min(fragmentBytes, BATCH_BYTES);
     this.#batch = { events: [], bytes: 0, next: from.next, sub: 0, isLive: from.next >= source.store.history.first };
   }
 
@@ -181,7 +181,7 @@ export class BatchReader {
   /** Reads the revision of the last compaction. If it changed a key twice, the first of the two records may be gone. */
   *#readCompacted(revision: number): Slices<boolean> {
     // Do not split this revision: the search visits all keys, and would start again for each fragment.
-    this.#partBytes = undefined;
+    this.#fragmentBytes = undefined;
     let subs: number[] = [];
     const { store } = this.#source;
     yield* store.walk(this.#selection.span, this.#budget, (key) => {
@@ -256,8 +256,8 @@ export class BatchReader {
         ? { type: "delete", kv, prevKv: previous, expired: true }
         : { type: isDelete ? "delete" : "put", kv, prevKv: previous };
     const weight = weightOf(event);
-    if (this.#partBytes !== undefined && batch.events.length > 0) {
-      if (batch.events.length >= PART_EVENTS || batch.bytes + weight >= this.#partBytes) {
+    if (this.#fragmentBytes !== undefined && batch.events.length > 0) {
+      if (batch.events.length >= FRAGMENT_EVENTS || batch.bytes + weight >= this.#fragmentBytes) {
         batch.sub = sub;
         return false;
       }

@@ -6,23 +6,23 @@ import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
-import type { ServedWatch, WatchOutlet, WatchStreamOptions } from "../../protocol/channel.ts";
+import type { ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
 import { type Identity, unauthenticated } from "../../protocol/identity.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
-import type { Part } from "../../replica/observer.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { Machine } from "../../state-machine/state-machine.ts";
-import type { Logins } from "../auth/authenticator.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
 import type { Retention } from "../background/compactor.ts";
 import { WatchHub, type WatchSink } from "./hub.ts";
-import { WatchRights } from "./permissions.ts";
+import { WatchPermissions } from "./permissions.ts";
 
 /**
  * After this many checks without a leader, the member closes all streams that require one. The checks are one election
  * timeout apart. If streams closed sooner, thousands of clients would be rejected repeatedly during each election.
  */
-const LOOKS_WITHOUT_LEADER = 3;
+const LEADERLESS_CHECKS_MAX = 3;
 /** Unauthenticated callers get a sixteenth of the streams, and at most this many. They never get a watcher. */
 const UNAUTHENTICATED_STREAMS_MAX = 256;
 
@@ -47,10 +47,10 @@ export interface WatchesOptions {
   /** Sends the leaders of an election to a stream. */
   readonly observe: (
     name: Uint8Array,
-    outlet: WatchOutlet,
+    outlet: WatchSender,
     identity: Identity,
   ) => Pick<ServedWatch, "resume" | "close">;
-  readonly logins: Logins;
+  readonly authenticator: Authenticator;
   /** How long a new watcher may wait for a permission that this member has not applied yet. */
   readonly requestTimeoutMs: number;
 }
@@ -62,7 +62,7 @@ interface OpenStream {
   end(error: StoreError): void;
 }
 
-export class Watches implements Part {
+export class Watches implements ReplicaObserver {
   readonly #o: WatchesOptions;
   readonly #hub: WatchHub;
   readonly #open = new Set<OpenStream>();
@@ -71,7 +71,7 @@ export class Watches implements Part {
   #timer: Timer | undefined;
   /** All watchers of a change get the same header. */
   #header: ResponseHeader | undefined;
-  #looks = 0;
+  #leaderlessChecks = 0;
   /** When the current period started (`PERIODS_PER_RETENTION`). */
   #period = { atMs: 0, revision: 0 };
   /** The users' `permissions` when all watchers were last checked. Each change of users makes a new object. */
@@ -80,7 +80,7 @@ export class Watches implements Part {
    * The number of streams that were rejected or closed because there were too many streams, watchers or queued
    * requests.
    */
-  refused = 0;
+  rejected = 0;
 
   constructor(options: WatchesOptions) {
     this.#o = options;
@@ -112,18 +112,18 @@ export class Watches implements Part {
     const { clock, electionTimeoutMs, replica } = this.#o;
     this.#period = { atMs: clock.now(), revision: replica.machine.revision };
     this.#timer = clock.every(electionTimeoutMs, () => {
-      this.#look();
-      this.#notifyQuietWatchers();
+      this.#checkLeader();
+      this.#notifyIdleWatchers();
     });
   }
 
-  applied(): void {
+  onApplied(): void {
     // Check the permissions first: a user who has lost one must not get the changes that follow.
     if (this.#o.replica.machine.users.permissions !== this.#version) this.#checkAll();
     this.#hub.published();
   }
 
-  replaced(machine: Machine): void {
+  onSnapshotInstalled(machine: StateMachine): void {
     this.#hub.replace(machine);
     this.#checkAll();
   }
@@ -135,14 +135,14 @@ export class Watches implements Part {
 
   /** If the stream is rejected, `outlet.ended` gets the reason in a later event loop iteration. */
   open(
-    outlet: WatchOutlet,
+    outlet: WatchSender,
     { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
     identity: Identity,
   ): ServedWatch {
-    const isAuthenticated = this.#o.logins.isAuthenticated(identity);
-    const refusal = this.#refusal(requireLeader, identity, isAuthenticated);
-    if (refusal !== undefined) {
-      this.#o.clock.defer(() => outlet.ended(refusal));
+    const isAuthenticated = this.#o.authenticator.isAuthenticated(identity);
+    const rejection = this.#rejection(requireLeader, identity, isAuthenticated);
+    if (rejection !== undefined) {
+      this.#o.clock.defer(() => outlet.ended(rejection));
       return { request() {}, resume() {}, close() {} };
     }
     const sink: WatchSink = {
@@ -165,21 +165,21 @@ export class Watches implements Part {
     };
     // Without automatic compaction, a watch lasts as long as on etcd, and needs no response that etcd does not send.
     const stream = this.#hub.open(sink, unrequestedProgress && this.#o.retention !== undefined);
-    const rights = new WatchRights(this.#o, identity, stream, asEtcd);
+    const permissions = new WatchPermissions(this.#o, identity, stream, asEtcd);
     let observer: Pick<ServedWatch, "resume" | "close"> | undefined;
     const close = (): void => {
       this.#open.delete(open);
       this.#unauthenticated.delete(open);
-      rights.close();
+      permissions.close();
       stream.close();
       observer?.close();
     };
     const open: OpenStream = {
       requireLeader,
       check: () => {
-        const refusal = rights.check();
+        const rejection = permissions.check();
         // A client with a password authenticates again, reopens the watch and misses nothing.
-        if (refusal !== undefined) open.end(new StoreError("CONNECTION_LOST", { cause: refusal }));
+        if (rejection !== undefined) open.end(new StoreError("CONNECTION_LOST", { cause: rejection }));
       },
       end: (error) => {
         if (!this.#open.has(open)) return;
@@ -193,7 +193,7 @@ export class Watches implements Part {
       if (request.kind === "cancel") stream.cancel(request.watchId);
       else if (request.kind === "progress") stream.progress(asEtcd);
       else if (request.kind === "create") {
-        if (this.#hub.watchers < this.#o.maxWatchers) rights.create(request);
+        if (this.#hub.watchers < this.#o.maxWatchers) permissions.create(request);
         else open.end(this.#tooMany());
       } else if (request.kind === "observe" && observer === undefined) {
         observer = this.#observe(request.name, outlet, identity, (error) => open.end(error));
@@ -201,7 +201,7 @@ export class Watches implements Part {
     };
     return {
       request: (request) => {
-        if (!rights.inOrder(() => take(request))) open.end(this.#tooMany());
+        if (!permissions.inOrder(() => take(request))) open.end(this.#tooMany());
       },
       resume: () => {
         stream.resume();
@@ -211,7 +211,7 @@ export class Watches implements Part {
     };
   }
 
-  #refusal(requireLeader: boolean, identity: Identity, isAuthenticated: boolean): StoreError | undefined {
+  #rejection(requireLeader: boolean, identity: Identity, isAuthenticated: boolean): StoreError | undefined {
     const { replica, maxWatchers } = this.#o;
     if (replica.isLearner) return new StoreError("NOT_SUPPORTED_FOR_LEARNER");
     if (requireLeader && this.isWithoutLeader) return new StoreError("NO_LEADER");
@@ -223,11 +223,11 @@ export class Watches implements Part {
 
   #observe(
     name: Uint8Array,
-    outlet: WatchOutlet,
+    outlet: WatchSender,
     identity: Identity,
     ended: (error: StoreError) => void,
   ): Pick<ServedWatch, "resume" | "close"> {
-    const to: WatchOutlet = {
+    const to: WatchSender = {
       get writable() {
         return outlet.writable;
       },
@@ -246,7 +246,7 @@ export class Watches implements Part {
     return this.#header;
   }
 
-  failed(cause: StoreError): void {
+  onFailure(cause: StoreError): void {
     this.end(new StoreError("STOPPED", { cause }));
   }
 
@@ -278,15 +278,15 @@ export class Watches implements Part {
   }
 
   get isWithoutLeader(): boolean {
-    return this.#looks >= LOOKS_WITHOUT_LEADER && !this.#hasLeader;
+    return this.#leaderlessChecks >= LEADERLESS_CHECKS_MAX && !this.#hasLeader;
   }
 
   #tooMany(): StoreError {
-    this.refused += 1;
+    this.rejected += 1;
     return new StoreError("TOO_MANY_REQUESTS");
   }
 
-  #notifyQuietWatchers(): void {
+  #notifyIdleWatchers(): void {
     const { clock, replica, retention } = this.#o;
     if (retention === undefined) return;
     const [began, now] = [this.#period, { atMs: clock.now(), revision: replica.machine.revision }];
@@ -299,8 +299,8 @@ export class Watches implements Part {
     this.#hub.notifyBelow(began.revision);
   }
 
-  #look(): void {
-    this.#looks = this.#hasLeader ? 0 : this.#looks + 1;
+  #checkLeader(): void {
+    this.#leaderlessChecks = this.#hasLeader ? 0 : this.#leaderlessChecks + 1;
     if (!this.isWithoutLeader) return;
     for (const open of [...this.#open]) if (open.requireLeader) open.end(new StoreError("NO_LEADER"));
   }

@@ -15,7 +15,7 @@ interface TreapNode<W> {
   left: TreapNode<W> | undefined;
   right: TreapNode<W> | undefined;
   /** The highest end of any range in this subtree. */
-  reach: string;
+  maxHigh: string;
 }
 
 export class WatchIndex<W> {
@@ -42,7 +42,7 @@ export class WatchIndex<W> {
           priority: this.#random(),
           left: undefined,
           right: undefined,
-          reach: span.high,
+          maxHigh: span.high,
         };
         this.#root = insert(this.#root, node);
       }
@@ -93,7 +93,7 @@ function find<W>(node: TreapNode<W> | undefined, span: Span): TreapNode<W> | und
 /** A stabbing query: visits the ranges that contain `key`. Skips each subtree whose ranges all end before the key. */
 function stab<W>(node: TreapNode<W> | undefined, key: string, visit: (watcher: W) => void): number {
   let work = 0;
-  for (; node !== undefined && node.reach > key; node = node.right) {
+  for (; node !== undefined && node.maxHigh > key; node = node.right) {
     work += 1 + stab(node.left, key, visit);
     if (node.low > key) break;
     if (node.high <= key) continue;
@@ -107,11 +107,11 @@ function insert<W>(root: TreapNode<W> | undefined, node: TreapNode<W>): TreapNod
   if (root === undefined) return node;
   if (node.priority > root.priority) {
     [node.left, node.right] = split(root, node);
-    return measured(node);
+    return updateMaxHigh(node);
   }
   if (compare(node, root) < 0) root.left = insert(root.left, node);
   else root.right = insert(root.right, node);
-  return measured(root);
+  return updateMaxHigh(root);
 }
 
 /** Splits a tree into the ranges before `at` and those after it. */
@@ -123,11 +123,11 @@ function split<W>(
   if (compare(root, at) < 0) {
     const [before, after] = split(root.right, at);
     root.right = before;
-    return [measured(root), after];
+    return [updateMaxHigh(root), after];
   }
   const [before, after] = split(root.left, at);
   root.left = after;
-  return [before, measured(root)];
+  return [before, updateMaxHigh(root)];
 }
 
 function remove<W>(root: TreapNode<W>, span: Span): TreapNode<W> | undefined {
@@ -135,7 +135,7 @@ function remove<W>(root: TreapNode<W>, span: Span): TreapNode<W> | undefined {
   if (order === 0) return join(root.left, root.right);
   if (order < 0) root.left = remove(root.left!, span);
   else root.right = remove(root.right!, span);
-  return measured(root);
+  return updateMaxHigh(root);
 }
 
 /** Everything in `before` comes before everything in `after`. */
@@ -144,16 +144,16 @@ function join<W>(before: TreapNode<W> | undefined, after: TreapNode<W> | undefin
   if (after === undefined) return before;
   if (before.priority > after.priority) {
     before.right = join(before.right, after);
-    return measured(before);
+    return updateMaxHigh(before);
   }
   after.left = join(before, after.left);
-  return measured(after);
+  return updateMaxHigh(after);
 }
 
-function measured<W>(node: TreapNode<W>): TreapNode<W> {
-  let reach = node.high;
-  if (node.left !== undefined && node.left.reach > reach) reach = node.left.reach;
-  if (node.right !== undefined && node.right.reach > reach) reach = node.right.reach;
-  node.reach = reach;
+function updateMaxHigh<W>(node: TreapNode<W>): TreapNode<W> {
+  let maxHigh = node.high;
+  if (node.left !== undefined && node.left.maxHigh > maxHigh) maxHigh = node.left.maxHigh;
+  if (node.right !== undefined && node.right.maxHigh > maxHigh) maxHigh = node.right.maxHigh;
+  node.maxHigh = maxHigh;
   return node;
 }

@@ -58,15 +58,15 @@ export interface Contention {
  */
 export function checkFencing(contention: Contention): Readonly<Record<string, Verdict>> {
   return {
-    "no effect of an older token lands late": late(contention),
-    "effects match their answers": answered(contention),
-    "tokens rise": rising(contention),
-    "one holder at a time": alone(contention),
-    "losses are learned in time": learned(contention),
+    "no effect of an older token lands late": checkNoStaleWrites(contention),
+    "effects match their answers": checkResponses(contention),
+    "tokens rise": checkTokensIncrease(contention),
+    "one holder at a time": checkMutualExclusion(contention),
+    "losses are learned in time": checkLossDetection(contention),
   };
 }
 
-function late({ committed: landed }: Contention): Verdict {
+function checkNoStaleWrites({ committed: landed }: Contention): Verdict {
   let newest: CommittedWrite | undefined;
   for (const effect of landed) {
     if (newest !== undefined && effect.fencingToken < newest.fencingToken) {
@@ -79,7 +79,7 @@ function late({ committed: landed }: Contention): Verdict {
   return OK;
 }
 
-function answered({ writes: effects, committed: landed }: Contention): Verdict {
+function checkResponses({ writes: effects, committed: landed }: Contention): Verdict {
   const times = new Map<string, number>();
   for (const { id } of landed) times.set(id, (times.get(id) ?? 0) + 1);
   const known = new Map(effects.map((effect) => [effect.id, effect]));
@@ -99,7 +99,7 @@ function answered({ writes: effects, committed: landed }: Contention): Verdict {
   return OK;
 }
 
-function rising({ tenures }: Contention): Verdict {
+function checkTokensIncrease({ tenures }: Contention): Verdict {
   let last: Tenure | undefined;
   for (const tenure of inOrder(tenures)) {
     const isAgain = last?.kept === true && tenure.holder === last.holder && tenure.fencingToken === last.fencingToken;
@@ -112,12 +112,12 @@ function rising({ tenures }: Contention): Verdict {
 }
 
 /** Until a holder releases the lock or its deadline passes, no other process may hold it. */
-function alone({ tenures }: Contention): Verdict {
+function checkMutualExclusion({ tenures }: Contention): Verdict {
   const pair = overlaps(tenures, (tenure) => Math.min(tenure.until, tenure.deadline))[0];
   return pair === undefined ? OK : violation(`${describe(pair[1])} began while ${describe(pair[0])} held`);
 }
 
-function learned({ tenures, pauses, slackMs = 0 }: Contention): Verdict {
+function checkLossDetection({ tenures, pauses, slackMs = 0 }: Contention): Verdict {
   for (const tenure of tenures) {
     if (!tenure.lost) continue;
     let due = tenure.deadline;

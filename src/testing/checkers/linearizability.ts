@@ -44,7 +44,7 @@ interface Conflict {
 interface Choice {
   readonly gap: number;
   readonly state: ModelState;
-  readonly memory: string;
+  readonly cacheKey: string;
   readonly kinds: readonly Kind[];
   /** How many of `kinds` were tried. */
   tried: number;
@@ -57,7 +57,7 @@ interface Choice {
  * The cache of failed orders is cleared when it holds this many gaps and kinds, about 50 MB. Clearing it only slows the
  * search down.
  */
-const REMEMBERED_MAX = 2_000_000;
+const CACHE_WEIGHT_MAX = 2_000_000;
 
 /**
  * Checks that a history is linearizable: searches for an order of the operations that explains every response. Each
@@ -87,14 +87,14 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     } else push(reads, at, known);
   }
 
-  const untimely = realTime(writes, reads);
+  const untimely = checkRealTimeOrder(writes, reads);
   if (untimely !== undefined) return violation(untimely);
 
   const facts = new OrderFacts(operations, writes, reads, options.withSerializable === true, last);
-  const dead = new Memory();
+  const failedOrders = new ConflictCache();
   const choices: Choice[] = [];
   let state = INITIAL;
-  let used = NO_MARK;
+  let used = EMPTY_FINGERPRINT;
   let visited = 0;
   let furthest = -1;
   let reason = "";
@@ -103,11 +103,12 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     furthest = revision;
     reason = `${text()}; revision ${revision}, state: ${stateText(state) || "empty"}`;
   };
-  const operationMarks = new Map<Operation, Mark>();
-  const markOfOperation = (operation: Operation): Mark => {
-    let mark = operationMarks.get(operation);
-    if (mark === undefined) operationMarks.set(operation, (mark = markOf(`${operation.op}`)));
-    return mark;
+  const operationFingerprints = new Map<Operation, Fingerprint>();
+  const fingerprintOfOperation = (operation: Operation): Fingerprint => {
+    let fingerprint = operationFingerprints.get(operation);
+    if (fingerprint === undefined)
+      operationFingerprints.set(operation, (fingerprint = fingerprintOf(`${operation.op}`)));
+    return fingerprint;
   };
   /** Collects the gaps that decide the state of these keys. */
   const deciding = (
@@ -125,7 +126,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
   });
 
   /** Returns a key of this write that a read shows with a different value, if there is one. */
-  const misfit = (before: ModelState, after: ModelState, request: HistoryRequest): string | undefined => {
+  const mismatchedKey = (before: ModelState, after: ModelState, request: HistoryRequest): string | undefined => {
     const at = after.revision;
     for (const kv of facts.seenAt(at)) if (!sameKeyValue(after.keys.get(kv.key), kv)) return kv.key;
     for (const key of facts.written(request)) {
@@ -153,7 +154,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     if (write !== undefined) {
       const { state: after, result } = step(state, write.request);
       const fits = after.revision === next && agrees(write.result, result);
-      const wrong = fits ? misfit(state, after, write.request) : undefined;
+      const wrong = fits ? mismatchedKey(state, after, write.request) : undefined;
       if (fits && wrong === undefined) {
         state = after;
         return undefined;
@@ -166,8 +167,8 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       if (!fits) return because(differing(facts, write, result), state.revision);
       return because([wrong!, ...comparedKeys(write.request)], state.revision);
     }
-    const memory = memoryOf(state, used);
-    const known = dead.get(memory);
+    const cacheKey = cacheKeyOf(state, used);
+    const known = failedOrders.get(cacheKey);
     if (known !== undefined) return known;
     const latest = facts.deadline(next);
     const exhausted = new Set<Kind>();
@@ -181,7 +182,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     // A write without a response most likely took effect soon after its invocation, or never. So try the latest
     // invocations first.
     kinds.sort((a, b) => b.operations[b.used]!.invoked - a.operations[a.used]!.invoked);
-    choices.push({ gap: next, state, memory, kinds, tried: 0, picked: undefined, gaps: new Set(), exhausted });
+    choices.push({ gap: next, state, cacheKey, kinds, tried: 0, picked: undefined, gaps: new Set(), exhausted });
     return undefined;
   };
 
@@ -197,13 +198,13 @@ export function checkLinearizability(operations: readonly Operation[], options: 
         deciding([...facts.written(request), ...comparedKeys(request)], gap - 1, gap, gaps);
         continue;
       }
-      const wrong = misfit(before, after, request);
+      const wrong = mismatchedKey(before, after, request);
       if (wrong !== undefined) {
         deciding([wrong, ...comparedKeys(request)], gap - 1, gap, gaps);
         continue;
       }
       kind.used += 1;
-      used = together(used, markOfOperation(operation));
+      used = combine(used, fingerprintOfOperation(operation));
       choice.picked = kind;
       state = after;
       return true;
@@ -235,7 +236,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       const { picked, gaps, exhausted, gap } = choice;
       if (picked !== undefined) {
         picked.used -= 1;
-        used = together(used, markOfOperation(picked.operations[picked.used]!));
+        used = combine(used, fingerprintOfOperation(picked.operations[picked.used]!));
         choice.picked = undefined;
         const { gaps: its, kinds } = conflict!;
         if (!its.has(gap) && !kinds.has(picked)) {
@@ -247,60 +248,60 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       }
       if (pick(choice)) break;
       conflict = { gaps, kinds: exhausted };
-      dead.add(choice.memory, conflict);
+      failedOrders.add(choice.cacheKey, conflict);
       choices.pop();
     }
   }
 }
 
 /** Caches the orders that have failed, by a hash of their state and of the writes that they used. */
-class Memory {
+class ConflictCache {
   readonly #conflicts = new Map<string, Conflict>();
   #weight = 0;
 
-  get(memory: string): Conflict | undefined {
-    return this.#conflicts.get(memory);
+  get(cacheKey: string): Conflict | undefined {
+    return this.#conflicts.get(cacheKey);
   }
 
-  add(memory: string, conflict: Conflict): void {
+  add(cacheKey: string, conflict: Conflict): void {
     this.#weight += 8 + conflict.gaps.size + conflict.kinds.size;
-    if (this.#weight > REMEMBERED_MAX) {
+    if (this.#weight > CACHE_WEIGHT_MAX) {
       this.#conflicts.clear();
       this.#weight = 0;
     }
-    this.#conflicts.set(memory, conflict);
+    this.#conflicts.set(cacheKey, conflict);
   }
 }
 
-type Mark = readonly [number, number, number, number];
+type Fingerprint = readonly [number, number, number, number];
 
-const NO_MARK: Mark = [0, 0, 0, 0];
+const EMPTY_FINGERPRINT: Fingerprint = [0, 0, 0, 0];
 
-/** Hashes a string. `together` combines several hashes into one, independent of their order. */
-function markOf(text: string): Mark {
+/** Hashes a string. `combine` combines several hashes into one, independent of their order. */
+function fingerprintOf(text: string): Fingerprint {
   const view = viewOf(sha256(encodeUtf8(text)));
   return [view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12)];
 }
 
-function together(a: Mark, b: Mark): Mark {
+function combine(a: Fingerprint, b: Fingerprint): Fingerprint {
   return [a[0] ^ b[0], a[1] ^ b[1], a[2] ^ b[2], a[3] ^ b[3]];
 }
 
-const marks = new WeakMap<HistoryKeyValue, Mark>();
+const fingerprints = new WeakMap<HistoryKeyValue, Fingerprint>();
 
-function markOfKeyValue(kv: HistoryKeyValue): Mark {
-  let mark = marks.get(kv);
-  if (mark === undefined) {
-    mark = markOf(JSON.stringify([kv.key, kv.value, kv.create, kv.mod, kv.version]));
-    marks.set(kv, mark);
+function fingerprintOfKeyValue(kv: HistoryKeyValue): Fingerprint {
+  let fingerprint = fingerprints.get(kv);
+  if (fingerprint === undefined) {
+    fingerprint = fingerprintOf(JSON.stringify([kv.key, kv.value, kv.create, kv.mod, kv.version]));
+    fingerprints.set(kv, fingerprint);
   }
-  return mark;
+  return fingerprint;
 }
 
-function memoryOf(state: ModelState, used: Mark): string {
-  let mark = used;
-  for (const kv of state.keys.values()) mark = together(mark, markOfKeyValue(kv));
-  return `${state.revision} ${mark.join(" ")}`;
+function cacheKeyOf(state: ModelState, used: Fingerprint): string {
+  let fingerprint = used;
+  for (const kv of state.keys.values()) fingerprint = combine(fingerprint, fingerprintOfKeyValue(kv));
+  return `${state.revision} ${fingerprint.join(" ")}`;
 }
 
 /** The keys that explain why the model's response differs from the real one. */
@@ -319,15 +320,15 @@ function differing(facts: OrderFacts, { request, result }: Known, model: ModelRe
 function differingKeys(
   facts: OrderFacts,
   op: HistoryOp,
-  answer: HistoryOpResult,
+  actual: HistoryOpResult,
   model: HistoryOpResult,
 ): readonly string[] {
-  if (answer.kind === "delete" && model.kind === "delete" && op.kind === "delete") {
-    return answer.deleted === model.deleted ? [] : facts.matching(op);
+  if (actual.kind === "delete" && model.kind === "delete" && op.kind === "delete") {
+    return actual.deleted === model.deleted ? [] : facts.matching(op);
   }
-  if (answer.kind !== "get" || model.kind !== "get") return [];
+  if (actual.kind !== "get" || model.kind !== "get") return [];
   const others = new Map(model.kvs.map((kv) => [kv.key, kv]));
-  for (const kv of answer.kvs) {
+  for (const kv of actual.kvs) {
     if (!sameKeyValue(others.get(kv.key), kv)) return [kv.key];
     others.delete(kv.key);
   }
@@ -350,8 +351,8 @@ export function changed(operation: Known): boolean {
   if (result.kind === "get" || request.kind !== "txn") return false;
   const branch = result.succeeded ? request.success : request.failure;
   return branch.some((op, i) => {
-    const answer = result.results[i];
-    return op.kind === "put" || (answer?.kind === "delete" && answer.deleted > 0);
+    const actual = result.results[i];
+    return op.kind === "put" || (actual?.kind === "delete" && actual.deleted > 0);
   });
 }
 
@@ -359,7 +360,7 @@ export function changed(operation: Known): boolean {
  * Checks the real-time order: an operation that completed before another was invoked must come first. Returns the first
  * violation.
  */
-function realTime(
+function checkRealTimeOrder(
   writes: ReadonlyMap<number, Known>,
   reads: ReadonlyMap<number, readonly Known[]>,
 ): string | undefined {

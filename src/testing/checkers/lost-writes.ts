@@ -86,8 +86,8 @@ function effects(operation: Operation): [HistoryOp, number][] {
     return [...request.success, ...request.failure].map((op) => [op, 0]);
   }
   return (result.succeeded ? request.success : request.failure).map((op, i) => {
-    const answer = result.results[i];
-    return [op, answer?.kind === "delete" ? answer.deleted : 0];
+    const opResult = result.results[i];
+    return [op, opResult?.kind === "delete" ? opResult.deleted : 0];
   });
 }
 

@@ -42,20 +42,20 @@ export function canWrite(request: HistoryRequest): boolean {
 }
 
 /** Whether a response matches the model's. The caller compares the revisions. */
-export function agrees(answer: HistoryResult, model: ModelResult): boolean {
-  if (answer.kind === "txn") {
+export function agrees(response: HistoryResult, model: ModelResult): boolean {
+  if (response.kind === "txn") {
     return (
       model.kind === "txn" &&
-      answer.succeeded === model.succeeded &&
-      answer.results.length === model.results.length &&
-      answer.results.every((result, i) => sameResult(result, model.results[i]!))
+      response.succeeded === model.succeeded &&
+      response.results.length === model.results.length &&
+      response.results.every((result, i) => sameResult(result, model.results[i]!))
     );
   }
-  return model.kind !== "txn" && sameResult(answer, model);
+  return model.kind !== "txn" && sameResult(response, model);
 }
 
-export function shown(answer: HistoryResult): readonly HistoryKeyValue[] {
-  const results = answer.kind === "txn" ? answer.results : [answer];
+export function shown(response: HistoryResult): readonly HistoryKeyValue[] {
+  const results = response.kind === "txn" ? response.results : [response];
   return results.flatMap((result) => (result.kind === "get" ? result.kvs : []));
 }
 

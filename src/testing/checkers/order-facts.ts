@@ -12,7 +12,7 @@ export type Known = Operation & { readonly result: NonNullable<Operation["result
 export interface Kind {
   readonly operations: readonly Operation[];
   /** If a read returned a value that only this write can have written: the revision of that value. */
-  readonly home: number | undefined;
+  readonly pinnedRevision: number | undefined;
   /** How many of `operations` are in the order that the search is trying. */
   used: number;
 }
@@ -22,7 +22,7 @@ export class OrderFacts {
   readonly gaps: readonly number[];
   readonly last: number;
   readonly #kinds: readonly Kind[];
-  readonly #homeless: readonly Kind[];
+  readonly #unpinned: readonly Kind[];
   readonly #keys: readonly string[];
   readonly #seenAt = new Map<number, HistoryKeyValue[]>();
   /** The key-values that were read, by key and sorted by revision. */
@@ -36,7 +36,7 @@ export class OrderFacts {
   /** For each key, the gaps at which it may have been written. */
   readonly #open = new Map<string, readonly number[]>();
   readonly #kindsAt = new Map<number, readonly Kind[]>();
-  readonly #soonest: { readonly revisions: readonly number[]; readonly times: readonly number[] };
+  readonly #earliest: { readonly revisions: readonly number[]; readonly times: readonly number[] };
   readonly #footprints = new Map<HistoryRequest, readonly string[]>();
 
   constructor(
@@ -51,10 +51,10 @@ export class OrderFacts {
     for (let at = INITIAL.revision + 1; at <= last; at++) if (!writes.has(at)) gaps.push(at);
     this.gaps = gaps;
     this.#keys = keysOf(operations);
-    this.#soonest = soonestAnswers(writes, reads);
-    this.#lookAt(operations, writes, withSerializable);
+    this.#earliest = earliestResponses(writes, reads);
+    this.#collectReads(operations, writes, withSerializable);
     this.#kinds = kindsOf(operations, this.#seenAt);
-    this.#homeless = this.#kinds.filter(({ home }) => home === undefined);
+    this.#unpinned = this.#kinds.filter(({ pinnedRevision: home }) => home === undefined);
     this.#countCertain(writes);
     this.#openGaps();
   }
@@ -64,8 +64,8 @@ export class OrderFacts {
    * invoked before that time.
    */
   deadline(at: number): number {
-    const { revisions, times } = this.#soonest;
-    return times[firstFrom(revisions, at)]!;
+    const { revisions, times } = this.#earliest;
+    return times[lowerBound(revisions, at)]!;
   }
 
   /** Key-values with this `mod` that were read. */
@@ -78,9 +78,9 @@ export class OrderFacts {
     const known = this.#kindsAt.get(gap);
     if (known !== undefined) return known;
     const seen = this.seenAt(gap);
-    if (seen.length === 0) return this.#homeless;
+    if (seen.length === 0) return this.#unpinned;
     const kinds = this.#kinds.filter(
-      ({ home, operations }) =>
+      ({ pinnedRevision: home, operations }) =>
         (home === undefined || home === gap) && seen.every((kv) => writesValue(operations[0]!.request, kv)),
     );
     this.#kindsAt.set(gap, kinds);
@@ -89,7 +89,7 @@ export class OrderFacts {
 
   isUntouched(key: string, at: number): boolean {
     const spans = this.#untouched.get(key) ?? [];
-    const span = spans[firstFrom(spans, at, ([, last]) => last)];
+    const span = spans[lowerBound(spans, at, ([, last]) => last)];
     return span !== undefined && span[0] <= at;
   }
 
@@ -101,23 +101,23 @@ export class OrderFacts {
     const open = this.#open.get(key) ?? [];
     const pins = this.#pins.get(key) ?? [];
     const absent = this.#absent.get(key) ?? [];
-    const pin = pins[firstFrom(pins, at + 1, modOf) - 1]?.mod ?? 0;
-    const gone = absent[firstFrom(absent, readsBefore) - 1] ?? 0;
-    return open.slice(firstFrom(open, Math.max(pin, gone) + 1), firstFrom(open, at + 1));
+    const pin = pins[lowerBound(pins, at + 1, modOf) - 1]?.mod ?? 0;
+    const gone = absent[lowerBound(absent, readsBefore) - 1] ?? 0;
+    return open.slice(lowerBound(open, Math.max(pin, gone) + 1), lowerBound(open, at + 1));
   }
 
   /** Whether the writes after `at` can still turn the key into what the next read shows. */
   canBecome(key: string, kv: HistoryKeyValue | undefined, at: number): boolean {
     const pins = this.#pins.get(key);
     if (pins === undefined) return true;
-    const next = pins[firstFrom(pins, at + 1, modOf)];
+    const next = pins[lowerBound(pins, at + 1, modOf)];
     // Yes: no later read shows the key, or the key may be deleted and created again.
     if (next === undefined || next.create > at) return true;
     if (kv === undefined || kv.create !== next.create) return false;
     const certain = this.#certain.get(key)!;
-    const least = kv.version + firstFrom(certain, next.mod + 1) - firstFrom(certain, at + 1);
+    const least = kv.version + lowerBound(certain, next.mod + 1) - lowerBound(certain, at + 1);
     const open = this.#open.get(key) ?? [];
-    const most = least + firstFrom(open, next.mod + 1) - firstFrom(open, at + 1);
+    const most = least + lowerBound(open, next.mod + 1) - lowerBound(open, at + 1);
     return least <= next.version && next.version <= most;
   }
 
@@ -142,13 +142,13 @@ export class OrderFacts {
     return this.#keys.filter((each) => each >= key && (end === "\0" || each < end));
   }
 
-  #lookAt(operations: readonly Operation[], writes: ReadonlyMap<number, Known>, withSerializable: boolean): void {
+  #collectReads(operations: readonly Operation[], writes: ReadonlyMap<number, Known>, withSerializable: boolean): void {
     const once = new Set<string>();
     const spans = new Map<string, [number, number][]>();
     for (const operation of operations) {
       const { result, request } = operation;
-      const isOld = request.kind === "get" && request.serializable === true;
-      if (result === undefined || (isOld && !withSerializable)) continue;
+      const mayBeStale = request.kind === "get" && request.serializable === true;
+      if (result === undefined || (mayBeStale && !withSerializable)) continue;
       // A transaction may have read the state before its own writes.
       const until = writes.get(result.revision) === operation ? result.revision - 1 : result.revision;
       for (const kv of shown(result)) {
@@ -192,7 +192,7 @@ export class OrderFacts {
   #openGaps(): void {
     const open = new Map<string, number[]>();
     const earliest = new Map<string, number>();
-    for (const { operations } of this.#homeless) {
+    for (const { operations } of this.#unpinned) {
       const { request, invoked } = operations[0]!;
       for (const key of this.written(request)) earliest.set(key, Math.min(earliest.get(key) ?? Infinity, invoked));
     }
@@ -255,14 +255,14 @@ function kindsOf(
       writer.set(text, writer.has(text) ? undefined : op);
     }
   }
-  const kinds = new Map<string, { operations: Operation[]; home: number | undefined; used: number }>();
+  const kinds = new Map<string, { operations: Operation[]; pinnedRevision: number | undefined; used: number }>();
   const candidates = operations.filter(({ outcome, request }) => outcome === "unknown" && canWrite(request));
   for (const operation of candidates.sort((a, b) => a.invoked - b.invoked)) {
-    let home: number | undefined;
+    let pinnedRevision: number | undefined;
     const plain = (op: HistoryOp): HistoryOp => {
       if (op.kind !== "put") return op;
       const text = `${op.key}|${op.value}`;
-      if (seen.has(text) && writer.get(text) === operation.op) home = seen.get(text);
+      if (seen.has(text) && writer.get(text) === operation.op) pinnedRevision = seen.get(text);
       // If no operation has read or compared a value, the exact value does not matter.
       return seen.has(text) || compared.has(text) ? op : { kind: "put", key: op.key, value: "" };
     };
@@ -272,15 +272,15 @@ function kindsOf(
         ? JSON.stringify([request.compare, request.success.map(plain), request.failure.map(plain)])
         : JSON.stringify(plain(request));
     // Writes that belong to different revisions are not interchangeable.
-    const name = `${home ?? ""} ${text}`;
+    const name = `${pinnedRevision ?? ""} ${text}`;
     const kind = kinds.get(name);
-    if (kind === undefined) kinds.set(name, { operations: [operation], home, used: 0 });
+    if (kind === undefined) kinds.set(name, { operations: [operation], pinnedRevision, used: 0 });
     else kind.operations.push(operation);
   }
   return [...kinds.values()];
 }
 
-function soonestAnswers(
+function earliestResponses(
   writes: ReadonlyMap<number, Known>,
   reads: ReadonlyMap<number, readonly Known[]>,
 ): { readonly revisions: readonly number[]; readonly times: readonly number[] } {
@@ -288,8 +288,8 @@ function soonestAnswers(
   for (const write of writes.values()) soonest.set(write.result.revision, write.returned);
   for (const [at, group] of reads) {
     for (const { request, returned } of group) {
-      const isOld = request.kind === "get" && request.serializable === true;
-      if (!isOld) soonest.set(at, Math.min(soonest.get(at) ?? Infinity, returned));
+      const mayBeStale = request.kind === "get" && request.serializable === true;
+      if (!mayBeStale) soonest.set(at, Math.min(soonest.get(at) ?? Infinity, returned));
     }
   }
   const revisions = [...soonest.keys()].sort(ascending);
@@ -303,9 +303,9 @@ const modOf = (kv: HistoryKeyValue): number => kv.mod;
 const itself = (value: number): number => value;
 
 /** Binary search: the index of the first item that is not below `at`. */
-function firstFrom(sorted: readonly number[], at: number): number;
-function firstFrom<T>(sorted: readonly T[], at: number, of: (item: T) => number): number;
-function firstFrom(sorted: readonly unknown[], at: number, of: (item: never) => number = itself as never): number {
+function lowerBound(sorted: readonly number[], at: number): number;
+function lowerBound<T>(sorted: readonly T[], at: number, of: (item: T) => number): number;
+function lowerBound(sorted: readonly unknown[], at: number, of: (item: never) => number = itself as never): number {
   let low = 0;
   let high = sorted.length;
   while (low < high) {

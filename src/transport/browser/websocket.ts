@@ -1,6 +1,6 @@
 /** Connections over the `WebSocket` of browsers, Deno, Bun and edge runtimes. */
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
-import { type Clock, patience } from "../../platform/clock.ts";
+import { type Clock, pauseAwareTimeout } from "../../platform/clock.ts";
 import { closeReason, formatAddress, parseAddress } from "../address.ts";
 import { BACKLOG_BYTES_MAX, type Connection } from "../network.ts";
 
@@ -33,9 +33,9 @@ export function dialWebSocket(clock: Clock, url: string, timeoutMs: number, sign
       reject(new StoreError("UNAVAILABLE", { message: `quorate: could not connect to ${url}: ${why}` }));
     };
     const giveUp = (): void => fail("the client gave up");
-    const timer = patience(clock, timeoutMs, () => fail(`no answer within ${timeoutMs} ms`));
+    const timer = pauseAwareTimeout(clock, timeoutMs, () => fail(`no answer within ${timeoutMs} ms`));
     signal.addEventListener("abort", giveUp);
-    socket.onclose = () => void whyRefused(target, signal).then(fail);
+    socket.onclose = () => void diagnoseFailure(target, signal).then(fail);
     socket.onopen = () => {
       settle();
       resolve(new WebConnection(socket, url, clock));
@@ -44,7 +44,7 @@ export function dialWebSocket(clock: Clock, url: string, timeoutMs: number, sign
 }
 
 /** Browsers do not tell a page why its WebSocket was rejected. A plain HTTP request shows whether a server is there. */
-async function whyRefused(target: string, signal: AbortSignal): Promise<string> {
+async function diagnoseFailure(target: string, signal: AbortSignal): Promise<string> {
   try {
     const { type, status } = await fetch(target.replace("ws", "http"), { mode: "no-cors", signal });
     return type === "opaque"

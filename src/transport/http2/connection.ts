@@ -44,7 +44,7 @@ export interface Http2Options {
 /** The flow-control window of the connection. It limits the memory for data that handlers have not consumed. */
 const WINDOW_BYTES = 16 << 20;
 /** The initial window of a connection, which the protocol defines. */
-const FIRST_WINDOW_BYTES = 65_535;
+const INITIAL_WINDOW_BYTES = 65_535;
 const WINDOW_BYTES_MAX = 2 ** 31 - 1;
 /**
  * The memory of an open stream and its handler, besides the headers. Only the memory budget limits the number of
@@ -63,35 +63,35 @@ const HEADER_BYTES_MAX = 16 << 10;
 /** The maximum size of a compressed header block. Even the headers of a rejected request must be decoded. */
 const BLOCK_BYTES_MAX = 64 << 10;
 /**
- * Flood protection: the maximum number of frames that cause no useful work, such as pings, between two calls of `beat`.
+ * Flood protection: the maximum number of frames that cause no useful work, such as pings, between two calls of `tick`.
  * Each DATA frame of a response allows one more, because gRPC for Go sends a ping after each response.
  */
 const IDLE_FRAMES_MAX = 10_000;
 /** A SETTINGS frame counts as this many of these frames, because clients rarely need one. */
 const SETTINGS_COST = 100;
 /** The maximum number of control frames, such as ping acks, that are queued for a client that does not read. */
-const REPLIES_MAX = 10_000;
+const CONTROL_FRAMES_MAX = 10_000;
 /** The timeout for a client's first settings, in ticks (seconds). */
-const GREETING_BEATS = 10;
+const PREFACE_TICKS = 10;
 /** After this many silent ticks the member sends a ping, so that proxies keep the connection open. */
-const PING_BEATS = 30;
+const PING_TICKS = 30;
 /**
  * A client may be busy, and not read its socket for long. So the connection is closed only after two hours and 20
  * seconds, as in etcd. TCP keep-alive detects dead machines sooner.
  */
-const SILENCE_BEATS = 7_220;
+const SILENCE_TICKS = 7_220;
 
 const START = settingsFrame([
   [SETTING.windowBytes, STREAM_WINDOW_BYTES],
   [SETTING.headerBytes, HEADER_BYTES_MAX],
 ]);
-const FULL_WINDOW = frameOf(TYPE.window, 0, 0, WINDOW_BYTES - FIRST_WINDOW_BYTES);
+const FULL_WINDOW = frameOf(TYPE.window, 0, 0, WINDOW_BYTES - INITIAL_WINDOW_BYTES);
 const SETTINGS_ACK = frameOf(TYPE.settings, FLAG.ack, 0);
 const PING = frameOf(TYPE.ping, 0, 0, 0, 0);
 
 /** The connection remembers how this many of the last streams were closed. Late frames of older streams are ignored. */
-const FATES = 1_024;
-const FATE = { skipped: 0, opened: 1, cutByUs: 2 } as const;
+const STREAM_HISTORY = 1_024;
+const STREAM_STATE = { skipped: 0, opened: 1, resetByUs: 2 } as const;
 
 /** Shared by all connections, because `output` is synchronous. */
 const writer = new Http2FrameWriter();
@@ -116,39 +116,39 @@ export class Http2Connection implements StreamOwner {
   readonly #decoder = new HpackDecoder();
   readonly #encoder = new HpackEncoder();
   readonly #streams = new Map<number, Http2Stream>();
-  readonly #fates = new Uint8Array(FATES);
+  readonly #streamStates = new Uint8Array(STREAM_HISTORY);
   #lastId = 0;
   /** How many complete requests have no complete response yet. */
-  #unanswered = 0;
+  #pendingResponses = 0;
 
   /** How much of the client's preface has arrived. The first settings follow it. */
-  #greetedBytes = 0;
+  #prefaceBytes = 0;
   #hasSettings = false;
   /** A frame of which only a part has arrived. */
   #partial: Uint8Array | undefined;
   #partialBytes = 0;
   #block: HeaderBlock | undefined;
   /** The receive window: bytes that the client may still send. */
-  #room = WINDOW_BYTES;
+  #receiveWindow = WINDOW_BYTES;
   /** Bytes consumed since the last window update. */
   #owedBytes = 0;
 
   /** The send window: bytes that this side may still send on all streams together. */
-  #window = FIRST_WINDOW_BYTES;
+  #sendWindow = INITIAL_WINDOW_BYTES;
   /** The initial send window of a new stream. */
-  #streamWindow = FIRST_WINDOW_BYTES;
+  #streamWindow = INITIAL_WINDOW_BYTES;
   /** `#streamWindow` has grown, and `#wakeStreams` has not run yet. */
   #hasGrown = false;
   /** How many streams `#wakeStreams` may visit. Each received byte pays for one. */
   #visits = 0;
-  #replies: Uint8Array[] = [START, FULL_WINDOW];
+  #controlFrames: Uint8Array[] = [START, FULL_WINDOW];
   /** Streams with something new to send go first, so that a watch event need not wait for a large response. */
   readonly #fresh = new Set<Http2Stream>();
   readonly #long = new Set<Http2Stream>();
   #queuedBytes = 0;
 
   #idleFrames = 0;
-  #silentBeats = 0;
+  #silentTicks = 0;
   #isClosing = false;
   /** Send what `output` still returns, then close the socket. */
   isOver: boolean = false;
@@ -163,10 +163,10 @@ export class Http2Connection implements StreamOwner {
   /** The bytes may be split anywhere. No reference to them is kept. */
   receive(bytes: Uint8Array): void {
     let at = 0;
-    while (this.#greetedBytes < PREFACE.length && at < bytes.length && !this.isOver) {
-      if (bytes[at++] !== PREFACE.charCodeAt(this.#greetedBytes++)) this.fail(CODE.protocol, "this is not HTTP/2");
+    while (this.#prefaceBytes < PREFACE.length && at < bytes.length && !this.isOver) {
+      if (bytes[at++] !== PREFACE.charCodeAt(this.#prefaceBytes++)) this.fail(CODE.protocol, "this is not HTTP/2");
     }
-    if (this.#hasSettings) this.#silentBeats = 0;
+    if (this.#hasSettings) this.#silentTicks = 0;
     while (at < bytes.length && !this.isOver) {
       if (this.#partial !== undefined) {
         at += this.#complete(this.#partial, bytes, at);
@@ -191,7 +191,7 @@ export class Http2Connection implements StreamOwner {
 
   #measure(): void {
     const block = this.#block === undefined ? 0 : this.#block.bytes + this.#block.parts.length * FRAME_OVERHEAD;
-    this.#gauge.set(this.#replies.length * FRAME_OVERHEAD + (this.#partial?.length ?? 0) + block);
+    this.#gauge.set(this.#controlFrames.length * FRAME_OVERHEAD + (this.#partial?.length ?? 0) + block);
   }
 
   /** Returns how many bytes it consumed. */
@@ -263,7 +263,7 @@ export class Http2Connection implements StreamOwner {
         if (id !== 0) this.fail(CODE.protocol, "a ping with a stream's id");
         else if (length !== 8) this.fail(CODE.frameSize, "a ping of the wrong length");
         else if ((flags & FLAG.ack) === 0 && this.#tolerates(1)) {
-          this.#reply(frameOf(TYPE.ping, FLAG.ack, 0, get32(bytes, from), get32(bytes, from + 4)));
+          this.#queueControlFrame(frameOf(TYPE.ping, FLAG.ack, 0, get32(bytes, from), get32(bytes, from + 4)));
         }
         return;
       case TYPE.window:
@@ -331,9 +331,9 @@ export class Http2Connection implements StreamOwner {
     }
     const stream = this.#streams.get(id);
     if (stream !== undefined) {
-      if (stream.isWhole) this.#reset(stream, CODE.streamClosed);
+      if (stream.isRequestComplete) this.#reset(stream, CODE.streamClosed);
       else if (!endStream || !areTrailers(fields)) this.#reset(stream, CODE.protocol);
-      else this.#onWhole(stream);
+      else this.#onRequestComplete(stream);
     } else if (id <= this.#lastId) {
       this.#onLate(id);
     } else if (!this.#isClosing) {
@@ -366,13 +366,13 @@ export class Http2Connection implements StreamOwner {
     this.#streams.set(id, stream);
     this.account.buffer(cost);
     this.#guarded(stream, () => this.#o.onRequest(stream));
-    if (endStream) this.#onWhole(stream);
+    if (endStream) this.#onRequestComplete(stream);
   }
 
   #onData(bytes: Uint8Array, from: number, end: number, flags: number, id: number): void {
     const length = end - from;
-    this.#room -= length;
-    if (this.#room < 0) {
+    this.#receiveWindow -= length;
+    if (this.#receiveWindow < 0) {
       this.fail(CODE.flowControl, "more data than the window allows");
       return;
     }
@@ -381,16 +381,19 @@ export class Http2Connection implements StreamOwner {
     const stream = this.#streams.get(id);
     if (stream === undefined) {
       this.#onLate(id);
-      this.#giveBack(length);
+      this.#releaseWindow(length);
       return;
     }
     const size = body[1] - body[0];
-    stream.room -= length;
+    stream.receiveWindow -= length;
     if (stream.missingBytes !== undefined) stream.missingBytes -= size;
     const isLast = (flags & FLAG.endStream) !== 0;
-    if (stream.isWhole || stream.room < 0 || (stream.missingBytes ?? 0) < 0) {
-      this.#giveBack(length);
-      this.#reset(stream, stream.isWhole ? CODE.streamClosed : stream.room < 0 ? CODE.flowControl : CODE.protocol);
+    if (stream.isRequestComplete || stream.receiveWindow < 0 || (stream.missingBytes ?? 0) < 0) {
+      this.#releaseWindow(length);
+      this.#reset(
+        stream,
+        stream.isRequestComplete ? CODE.streamClosed : stream.receiveWindow < 0 ? CODE.flowControl : CODE.protocol,
+      );
       return;
     }
     if (size === 0 && !isLast && !this.#tolerates(1)) return;
@@ -400,19 +403,19 @@ export class Http2Connection implements StreamOwner {
     if (size > 0 && !stream.isFinished) {
       this.#guarded(stream, () => stream.onData(bytes.subarray(body[0], body[1])));
     }
-    if (isLast) this.#onWhole(stream);
+    if (isLast) this.#onRequestComplete(stream);
   }
 
   /** The request is complete. */
-  #onWhole(stream: Http2Stream): void {
+  #onRequestComplete(stream: Http2Stream): void {
     if (!this.#streams.has(stream.id)) return;
     if ((stream.missingBytes ?? 0) > 0) {
       this.#reset(stream, CODE.protocol);
       return;
     }
-    stream.isWhole = true;
+    stream.isRequestComplete = true;
     if (stream.isFinished) return;
-    this.#unanswered += 1;
+    this.#pendingResponses += 1;
     this.#guarded(stream, () => stream.onEnd());
   }
 
@@ -444,7 +447,7 @@ export class Http2Connection implements StreamOwner {
       }
       if (this.isOver) return;
     }
-    this.#reply(SETTINGS_ACK);
+    this.#queueControlFrame(SETTINGS_ACK);
   }
 
   #resize(window: number): void {
@@ -477,10 +480,10 @@ export class Http2Connection implements StreamOwner {
       else this.#widen(stream, bytes);
     } else if (bytes === 0) {
       this.fail(CODE.protocol, "a window update of zero");
-    } else if (this.#window + bytes > WINDOW_BYTES_MAX) {
+    } else if (this.#sendWindow + bytes > WINDOW_BYTES_MAX) {
       this.fail(CODE.flowControl, "a window that is too large");
     } else {
-      this.#window += bytes;
+      this.#sendWindow += bytes;
       if (this.#long.size > 0) this.#o.onOutput(false);
     }
   }
@@ -504,10 +507,10 @@ export class Http2Connection implements StreamOwner {
 
   /** Opens a stream. Lower ids that were not used can never be used again, so they count as skipped. */
   #open(id: number): void {
-    for (let skipped = Math.max(this.#lastId + 2, id - 2 * FATES); skipped < id; skipped += 2) {
-      this.#fates[(skipped >> 1) % FATES] = FATE.skipped;
+    for (let skipped = Math.max(this.#lastId + 2, id - 2 * STREAM_HISTORY); skipped < id; skipped += 2) {
+      this.#streamStates[(skipped >> 1) % STREAM_HISTORY] = STREAM_STATE.skipped;
     }
-    this.#fates[(id >> 1) % FATES] = FATE.opened;
+    this.#streamStates[(id >> 1) % STREAM_HISTORY] = STREAM_STATE.opened;
     this.#lastId = id;
   }
 
@@ -517,10 +520,10 @@ export class Http2Connection implements StreamOwner {
       if (!this.#isClosing || id === 0) this.fail(CODE.protocol, "a frame of a stream that nobody opened");
       return;
     }
-    if (id <= this.#lastId - 2 * FATES) return;
-    const fate = this.#fates[(id >> 1) % FATES];
-    if (fate === FATE.opened) this.fail(CODE.streamClosed, "a frame of a stream that has ended");
-    if (fate === FATE.skipped) this.fail(CODE.protocol, "a frame of a skipped stream");
+    if (id <= this.#lastId - 2 * STREAM_HISTORY) return;
+    const state = this.#streamStates[(id >> 1) % STREAM_HISTORY];
+    if (state === STREAM_STATE.opened) this.fail(CODE.streamClosed, "a frame of a stream that has ended");
+    if (state === STREAM_STATE.skipped) this.fail(CODE.protocol, "a frame of a skipped stream");
   }
 
   /** Counts frames that cause no useful work. If there are too many, fails the connection and returns false. */
@@ -530,7 +533,7 @@ export class Http2Connection implements StreamOwner {
     return !this.isOver;
   }
 
-  get roomBytes(): number {
+  get capacityBytes(): number {
     return this.#backlogBytes - this.#queuedBytes;
   }
 
@@ -541,12 +544,12 @@ export class Http2Connection implements StreamOwner {
       return;
     }
     if (!this.#long.has(stream)) this.#fresh.add(stream);
-    this.#o.onOutput(this.#unanswered === 0);
+    this.#o.onOutput(this.#pendingResponses === 0);
   }
 
   finished(stream: Http2Stream): void {
     stream.isFinished = true;
-    if (stream.isWhole) this.#unanswered -= 1;
+    if (stream.isRequestComplete) this.#pendingResponses -= 1;
   }
 
   reset(stream: Http2Stream, code: number): void {
@@ -556,20 +559,20 @@ export class Http2Connection implements StreamOwner {
 
   consumed(stream: Http2Stream, bytes: number): void {
     stream.heldBytes -= bytes;
-    this.#giveBack(bytes);
-    if (stream.isWhole || stream.isFinished) return;
+    this.#releaseWindow(bytes);
+    if (stream.isRequestComplete || stream.isFinished) return;
     stream.owedBytes += bytes;
     if (stream.owedBytes < STREAM_WINDOW_BYTES / 2) return;
-    this.#reply(frameOf(TYPE.window, 0, stream.id, stream.owedBytes));
-    stream.room += stream.owedBytes;
+    this.#queueControlFrame(frameOf(TYPE.window, 0, stream.id, stream.owedBytes));
+    stream.receiveWindow += stream.owedBytes;
     stream.owedBytes = 0;
   }
 
-  #giveBack(bytes: number): void {
+  #releaseWindow(bytes: number): void {
     this.#owedBytes += bytes;
     if (this.#owedBytes < WINDOW_BYTES / 2) return;
-    this.#reply(frameOf(TYPE.window, 0, 0, this.#owedBytes));
-    this.#room += this.#owedBytes;
+    this.#queueControlFrame(frameOf(TYPE.window, 0, 0, this.#owedBytes));
+    this.#receiveWindow += this.#owedBytes;
     this.#owedBytes = 0;
   }
 
@@ -588,8 +591,8 @@ export class Http2Connection implements StreamOwner {
   }
 
   #resetId(id: number, code: number): void {
-    if (id <= this.#lastId) this.#fates[(id >> 1) % FATES] = FATE.cutByUs;
-    this.#reply(frameOf(TYPE.reset, 0, id, code));
+    if (id <= this.#lastId) this.#streamStates[(id >> 1) % STREAM_HISTORY] = STREAM_STATE.resetByUs;
+    this.#queueControlFrame(frameOf(TYPE.reset, 0, id, code));
   }
 
   /** Removes an aborted stream, and notifies its handler. */
@@ -611,37 +614,37 @@ export class Http2Connection implements StreamOwner {
     stream.discard();
     this.#fresh.delete(stream);
     this.#long.delete(stream);
-    this.#giveBack(stream.heldBytes);
+    this.#releaseWindow(stream.heldBytes);
     stream.heldBytes = 0;
     if (!this.#isClosing || this.isOver || this.#streams.size > 0) return;
     this.isOver = true;
     this.#o.onOutput(true);
   }
 
-  #reply(frame: Uint8Array): void {
+  #queueControlFrame(frame: Uint8Array): void {
     if (this.isOver) return;
-    this.#replies.push(frame);
-    if (this.#replies.length > REPLIES_MAX) this.fail(CODE.calm, "the other side reads nothing");
+    this.#controlFrames.push(frame);
+    if (this.#controlFrames.length > CONTROL_FRAMES_MAX) this.fail(CODE.calm, "the other side reads nothing");
     else this.#o.onOutput(false);
   }
 
-  /** Returns the frames to send now: all control frames, and about `room` bytes of responses. */
-  output(room: number): readonly Uint8Array[] {
+  /** Returns the frames to send now: all control frames, and about `receiveWindow` bytes of responses. */
+  output(maxBytes: number): readonly Uint8Array[] {
     // If the last `output` threw, the shared writer still has another connection's bytes.
     if (writer.length > 0) writer.take();
-    for (const reply of this.#replies) writer.copy(reply);
-    this.#replies = [];
+    for (const reply of this.#controlFrames) writer.copy(reply);
+    this.#controlFrames = [];
     const sent: Http2Stream[] = [];
     for (const stream of this.#fresh) {
-      if (writer.length >= room) break;
+      if (writer.length >= maxBytes) break;
       this.#fresh.delete(stream);
-      this.#put(stream, sent);
+      this.#writeStream(stream, sent);
     }
     // Long responses get one frame even if there is no capacity left. Otherwise new streams could starve them.
     for (const stream of this.#long) {
-      if (writer.length >= room + FRAME_BYTES_MAX || this.#window <= 0) break;
+      if (writer.length >= maxBytes + FRAME_BYTES_MAX || this.#sendWindow <= 0) break;
       this.#long.delete(stream);
-      this.#put(stream, sent);
+      this.#writeStream(stream, sent);
     }
     const chunks = writer.take();
     this.#measure();
@@ -650,9 +653,9 @@ export class Http2Connection implements StreamOwner {
   }
 
   /** Writes at most one frame of the stream's body. Then the next stream is served (round robin). */
-  #put(stream: Http2Stream, sent: Http2Stream[]): void {
+  #writeStream(stream: Http2Stream, sent: Http2Stream[]): void {
     const { id, head, trailers, isFinished } = stream;
-    const size = Math.max(0, Math.min(stream.bufferedBytes, FRAME_BYTES_MAX, this.#windowOf(stream), this.#window));
+    const size = Math.max(0, Math.min(stream.bufferedBytes, FRAME_BYTES_MAX, this.#windowOf(stream), this.#sendWindow));
     const isLast = isFinished && size === stream.bufferedBytes;
     if (head !== undefined) {
       stream.head = undefined;
@@ -667,7 +670,7 @@ export class Http2Connection implements StreamOwner {
       writer.frame(size, TYPE.data, isLast && trailers === undefined ? FLAG.endStream : 0, id);
       stream.take(size, (piece) => writer.bytes(piece));
       stream.windowChange -= size;
-      this.#window -= size;
+      this.#sendWindow -= size;
       this.#queuedBytes -= size;
       if (this.#idleFrames > 0) this.#idleFrames -= 1;
     }
@@ -677,26 +680,26 @@ export class Http2Connection implements StreamOwner {
     } else if (stream.bufferedBytes > 0 && this.#windowOf(stream) > 0) {
       this.#long.add(stream);
     }
-    if (stream.hasNewRoom) sent.push(stream);
+    if (stream.hasDrained) sent.push(stream);
   }
 
   /** The response is complete. If the client is still sending its request, tell it to stop. */
   #sent(stream: Http2Stream): void {
-    if (!stream.isWhole) {
-      this.#fates[(stream.id >> 1) % FATES] = FATE.cutByUs;
+    if (!stream.isRequestComplete) {
+      this.#streamStates[(stream.id >> 1) % STREAM_HISTORY] = STREAM_STATE.resetByUs;
       writer.copy(frameOf(TYPE.reset, 0, stream.id, CODE.none));
     }
     this.#remove(stream);
   }
 
   /** Call this every second. */
-  beat(): void {
+  tick(): void {
     this.#idleFrames = 0;
-    this.#silentBeats += 1;
+    this.#silentTicks += 1;
     if (this.#hasGrown) this.#wakeStreams();
-    if (!this.#hasSettings && this.#silentBeats > GREETING_BEATS) this.fail(CODE.protocol, "no greeting in time");
-    else if (this.#silentBeats === PING_BEATS) this.#reply(PING);
-    else if (this.#silentBeats > SILENCE_BEATS) this.fail(CODE.none, "no answer to a ping");
+    if (!this.#hasSettings && this.#silentTicks > PREFACE_TICKS) this.fail(CODE.protocol, "no greeting in time");
+    else if (this.#silentTicks === PING_TICKS) this.#queueControlFrame(PING);
+    else if (this.#silentTicks > SILENCE_TICKS) this.fail(CODE.none, "no answer to a ping");
   }
 
   /**
@@ -704,7 +707,7 @@ export class Http2Connection implements StreamOwner {
    */
   close(): void {
     if (this.isOver || this.#isClosing) return;
-    this.#reply(goAwayFrame(this.#lastId, CODE.none, "the member stops"));
+    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, "the member stops"));
     this.#isClosing = true;
     this.isOver = this.#streams.size === 0;
   }
@@ -714,8 +717,8 @@ export class Http2Connection implements StreamOwner {
     if (this.isOver) return;
     this.isOver = true;
     // A client understands the reason only if it has received the first settings before.
-    const first = this.#replies[0] === START ? [START] : [];
-    this.#replies = [...first, goAwayFrame(this.#lastId, code, reason)];
+    const first = this.#controlFrames[0] === START ? [START] : [];
+    this.#controlFrames = [...first, goAwayFrame(this.#lastId, code, reason)];
     for (const stream of this.#streams.values()) this.#drop(stream);
     this.#partial = this.#block = undefined;
     this.#o.onOutput(true);

@@ -3,7 +3,7 @@ import { toByteString } from "../../base/bytes.ts";
 import type { Headers } from "../http-exchange.ts";
 
 /** The connection-specific headers of HTTP/1.1. HTTP/2 forbids them. */
-export const OF_CONNECTION: ReadonlySet<string> = new Set([
+export const CONNECTION_HEADERS: ReadonlySet<string> = new Set([
   "connection",
   "keep-alive",
   "proxy-connection",
@@ -55,7 +55,7 @@ const CODE_LENGTHS =
   "kmkkmmmnmnnnnnonoomnonnnnlmnmnnomlkmmnnlnmmolmnnllmlnmnnkmmmnmmnqqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrqu";
 const END_OF_TEXT = 256;
 /** Built lazily, because that takes milliseconds, and most applications never read HTTP/2. */
-let madeTree: Int16Array | undefined;
+let cachedTree: Int16Array | undefined;
 
 /** The code as a binary tree: node `n` has its children at `2n` and `2n + 1`. A child is a node, or `~byte`. */
 function huffmanTree(): Int16Array {
@@ -80,28 +80,28 @@ function huffmanTree(): Int16Array {
 }
 
 function huffmanText(bytes: Uint8Array, from: number, to: number): string {
-  const tree = (madeTree ??= huffmanTree());
+  const tree = (cachedTree ??= huffmanTree());
   // The shortest code has five bits.
   const text = new Uint8Array(Math.ceil(((to - from) * 8) / 5));
   let length = 0;
   let node = 0;
   /** The number of bits since the last symbol, and whether they are all ones, as the padding at the end must be. */
   let bits = 0;
-  let isFilling = true;
+  let isPadding = true;
   for (let at = from; at < to; at++) {
     for (let bit = 7; bit >= 0; bit--) {
       const one = (bytes[at]! >> bit) & 1;
       node = tree[2 * node + one]!;
       bits += 1;
-      isFilling &&= one === 1;
+      isPadding &&= one === 1;
       if (node >= 0) continue;
       if (~node === END_OF_TEXT) throw new RangeError("an end-of-string symbol within a text");
       text[length++] = ~node;
       node = bits = 0;
-      isFilling = true;
+      isPadding = true;
     }
   }
-  if (bits > 7 || !isFilling) throw new RangeError("a text with malformed padding");
+  if (bits > 7 || !isPadding) throw new RangeError("a text with malformed padding");
   return toByteString(text.subarray(0, length));
 }
 
@@ -148,8 +148,8 @@ export class HpackDecoder {
     return fields;
   }
 
-  #evict(room: number): void {
-    while (this.#tableBytes > room && this.#table.length > 0) this.#tableBytes -= this.#table.shift()!.size;
+  #evict(maxBytes: number): void {
+    while (this.#tableBytes > maxBytes && this.#table.length > 0) this.#tableBytes -= this.#table.shift()!.size;
   }
 
   #field(index: number): HeaderField {
@@ -197,9 +197,9 @@ export class HpackDecoder {
 }
 
 /** The index of the first field with each name in the static table. */
-const NAME_PLACES = new Map(STATIC.map(({ name }, i): [string, number] => [name, i + 1]).reverse());
+const NAME_INDEXES = new Map(STATIC.map(({ name }, i): [string, number] => [name, i + 1]).reverse());
 /** The index of each status in the static table. */
-const STATUS_PLACES = new Map(STATIC.flatMap(({ name, value }, i) => (name === ":status" ? [[value, i + 1]] : [])));
+const STATUS_INDEXES = new Map(STATIC.flatMap(({ name, value }, i) => (name === ":status" ? [[value, i + 1]] : [])));
 
 export class HpackEncoder {
   #bytes = new Uint8Array(256);
@@ -238,21 +238,21 @@ export class HpackEncoder {
     }
     if (status !== undefined) this.#field(":status", String(status));
     // Do not use `for ... in`: it would also yield what the application has added to `Object.prototype`.
-    for (const name of Object.keys(headers)) if (!OF_CONNECTION.has(name)) this.#field(name, headers[name]!);
+    for (const name of Object.keys(headers)) if (!CONNECTION_HEADERS.has(name)) this.#field(name, headers[name]!);
     return this.#bytes.subarray(0, this.#at);
   }
 
   #field(name: string, value: string): void {
-    const sent = name === ":status" ? STATUS_PLACES : this.#sent.get(name);
+    const sent = name === ":status" ? STATUS_INDEXES : this.#sent.get(name);
     const place = sent?.get(value);
     if (place !== undefined) {
       // In the dynamic table, indexes count from the newest field.
-      this.#integer(0x80, 7, sent === STATUS_PLACES ? place : STATIC.length + this.#count - place);
+      this.#integer(0x80, 7, sent === STATUS_INDEXES ? place : STATIC.length + this.#count - place);
       return;
     }
     const size = name.length + value.length + FIELD_BYTES;
-    const enters = sent !== undefined && sent !== STATUS_PLACES && this.#tableBytes + size <= this.#tableMax;
-    const namePlace = NAME_PLACES.get(name) ?? 0;
+    const enters = sent !== undefined && sent !== STATUS_INDEXES && this.#tableBytes + size <= this.#tableMax;
+    const namePlace = NAME_INDEXES.get(name) ?? 0;
     if (enters) this.#integer(0x40, 6, namePlace);
     else this.#integer(0, 4, namePlace);
     if (namePlace === 0) this.#text(name);

@@ -1,6 +1,6 @@
 /** Parses and validates the header fields of an HTTP/2 request (RFC 9113, section 8). */
 import { type Headers, noHeaders } from "../http-exchange.ts";
-import { type HeaderField, OF_CONNECTION } from "./hpack.ts";
+import { CONNECTION_HEADERS, type HeaderField } from "./hpack.ts";
 
 export interface RequestHead {
   readonly method: string;
@@ -30,7 +30,7 @@ export function requestHead(fields: readonly HeaderField[]): RequestHead | undef
       continue;
     }
     isPseudo = false;
-    if (OF_CONNECTION.has(name) || (name === "te" && value !== "trailers")) return undefined;
+    if (CONNECTION_HEADERS.has(name) || (name === "te" && value !== "trailers")) return undefined;
     const before = headers[name];
     headers[name] = before === undefined ? value : `${before}${name === "cookie" ? "; " : ", "}${value}`;
   }
@@ -45,5 +45,5 @@ export function requestHead(fields: readonly HeaderField[]): RequestHead | undef
 }
 
 export function areTrailers(fields: readonly HeaderField[]): boolean {
-  return fields.every(({ name, isValid }) => isValid && !name.startsWith(":") && !OF_CONNECTION.has(name));
+  return fields.every(({ name, isValid }) => isValid && !name.startsWith(":") && !CONNECTION_HEADERS.has(name));
 }

@@ -19,7 +19,7 @@ export interface StreamOwner {
   /** The handler has consumed bytes of the request's body. */
   consumed(stream: Http2Stream, bytes: number): void;
   /** See `HttpExchange`. */
-  readonly roomBytes: number;
+  readonly capacityBytes: number;
   readonly account: MemoryAccount;
 }
 
@@ -33,11 +33,11 @@ export class Http2Stream implements HttpExchange {
   isFinished = false;
 
   /** The client has sent the whole request. */
-  isWhole = false;
+  isRequestComplete = false;
   /** Bytes that are still missing, by the request's `content-length`. */
   missingBytes: number | undefined;
   /** The receive window: bytes that the client may still send. */
-  room: number = STREAM_WINDOW_BYTES;
+  receiveWindow: number = STREAM_WINDOW_BYTES;
   /** Bytes that the handler got and has not consumed yet. */
   heldBytes = 0;
   /** Bytes consumed since the last window update. */
@@ -81,8 +81,8 @@ export class Http2Stream implements HttpExchange {
     return this.#owner.account;
   }
 
-  get roomBytes(): number {
-    return this.#owner.roomBytes;
+  get capacityBytes(): number {
+    return this.#owner.capacityBytes;
   }
 
   consumed(bytes: number): void {
@@ -149,7 +149,7 @@ export class Http2Stream implements HttpExchange {
   }
 
   /** Whether to call `onWritable` now. After the queue was full, this is true only once. */
-  get hasNewRoom(): boolean {
+  get hasDrained(): boolean {
     if (!this.#wasFull || this.isFinished || this.bufferedBytes > QUEUE_BYTES / 2) return false;
     this.#wasFull = false;
     return true;

@@ -17,7 +17,7 @@ function ownAddresses(): readonly string[] {
 }
 
 /** Whether other machines can connect to this address. */
-const isOuter = (address: string): boolean => !isLoopback(address) && !LINK_LOCAL.test(address);
+const isExternal = (address: string): boolean => !isLoopback(address) && !LINK_LOCAL.test(address);
 
 /**
  * Where to listen for every address of the machine. With 0.0.0.0, a member on an IPv6-only machine would be
@@ -27,18 +27,18 @@ export function listeningHost(host: string): string {
   if (!isUnspecified(host)) return host;
   const own = ownAddresses();
   if (own.every(isIPv4)) return "0.0.0.0";
-  const outer = own.filter(isOuter);
-  return outer.length > 0 && !outer.some(isIPv4) ? "::" : host;
+  const external = own.filter(isExternal);
+  return external.length > 0 && !external.some(isIPv4) ? "::" : host;
 }
 
 /**
  * The URL to advertise. If the member listens on every address, the URL has the address of the default route, as in
  * etcd. Without a default route, the URL has the address of a network interface, and without a network 127.0.0.1.
  */
-export async function reachedAt({ host: given, port, secure }: Omit<Address, "path">): Promise<string> {
+export async function advertiseUrlOf({ host: given, port, secure }: Omit<Address, "path">): Promise<string> {
   const host = listeningHost(given);
   if (!isUnspecified(host)) return formatAddress(host, port, secure);
-  const takes = (address: string): boolean => isOuter(address) && (host === "::" || isIPv4(address));
+  const takes = (address: string): boolean => isExternal(address) && (host === "::" || isIPv4(address));
   const routed = [await sourceTowards("udp4"), await sourceTowards("udp6")].filter((address) => address !== undefined);
   return formatAddress([...routed, ...ownAddresses()].find(takes) ?? "127.0.0.1", port, secure);
 }

@@ -1,7 +1,7 @@
 import { type IncomingMessage, get as plainGet, type RequestOptions } from "node:http";
 import { get as secureGet } from "node:https";
 import { onceAborted } from "../../base/abort.ts";
-import { patience } from "../../platform/clock.ts";
+import { pauseAwareTimeout } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import type { Http2DialOptions } from "./http2-client.ts";
 import { lookup } from "./lookup.ts";
@@ -13,17 +13,17 @@ const BYTES_MAX = 64 << 10;
 /** Fetches a short text. Rejects if there is no response within `timeoutMs`, and for every status other than 200. */
 export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<string> {
   return new Promise((resolve, reject) => {
-    const receive = (answer: IncomingMessage): void => {
+    const receive = (response: IncomingMessage): void => {
       let text = "";
-      answer.setEncoding("utf8");
-      answer.on("data", (part: string) => {
+      response.setEncoding("utf8");
+      response.on("data", (part: string) => {
         text += part;
-        if (text.length > BYTES_MAX) answer.destroy(new Error("the answer is too long"));
+        if (text.length > BYTES_MAX) response.destroy(new Error("the answer is too long"));
       });
-      answer.on("error", reject);
-      answer.on("end", () => {
-        if (answer.statusCode === 200) resolve(text);
-        else reject(new Error(`status ${answer.statusCode}`));
+      response.on("error", reject);
+      response.on("end", () => {
+        if (response.statusCode === 200) resolve(text);
+        else reject(new Error(`status ${response.statusCode}`));
       });
     };
     const options: RequestOptions = {
@@ -33,7 +33,9 @@ export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): 
     };
     const request = url.startsWith("https:") ? secureGet(url, options, receive) : plainGet(url, options, receive);
     // Node's own timeout restarts with each byte. This one limits the whole request.
-    const timer = patience(clock, timeoutMs, () => request.destroy(new Error(`no answer within ${timeoutMs} ms`)));
+    const timer = pauseAwareTimeout(clock, timeoutMs, () =>
+      request.destroy(new Error(`no answer within ${timeoutMs} ms`)),
+    );
     const forget = onceAborted(signal, () => request.destroy(new Error("given up")));
     request.on("close", () => {
       timer.cancel();

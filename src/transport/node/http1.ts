@@ -20,7 +20,7 @@ export class Http1Exchange implements HttpExchange {
   #isOver = false;
   #heldBytes = 0;
   /** Node.js has no limit, and a connection has only one exchange at a time. */
-  readonly roomBytes: number = Infinity;
+  readonly capacityBytes: number = Infinity;
   onData: (bytes: Uint8Array) => void = () => {};
   onEnd: () => void = () => {};
   onAbort: () => void = () => {};

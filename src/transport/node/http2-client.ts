@@ -11,14 +11,14 @@ import { connect as connectTls } from "node:tls";
 import { onceAborted } from "../../base/abort.ts";
 import { EMPTY } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
-import { patience } from "../../platform/clock.ts";
+import { pauseAwareTimeout } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { parseAddress } from "../address.ts";
-import type { HttpCall, HttpCaller } from "../http-client.ts";
+import type { HttpCall, HttpClient } from "../http-client.ts";
 import type { Headers } from "../http-exchange.ts";
 import { lookup } from "./lookup.ts";
 import type { Tls } from "./tls.ts";
-import { insecure, tlsFaultOf } from "./tls-failure.ts";
+import { tlsFailed, tlsFailureOf } from "./tls-failure.ts";
 
 const clock = new NodeClock();
 
@@ -37,7 +37,7 @@ export interface Http2DialOptions {
 }
 
 /** Throws `BAD_CONFIG` if `url` is not an address. Rejects with `UNAVAILABLE`, `TLS_FAILED` or `CANCELLED`. */
-export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<HttpCaller> {
+export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<HttpClient> {
   const { host, port, secure } = parseAddress(url);
   const authority = `${secure ? "https" : "http"}://${host.includes(":") ? `[${host}]` : host}:${port}`;
   return new Promise((resolve, reject) => {
@@ -66,20 +66,20 @@ export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOpti
       settled();
       session.on("error", () => {}).destroy();
       socket.on("error", () => {}).destroy();
-      const fault = tlsFaultOf(error) ?? / TLS_FAILED: (.*)$/s.exec(error.message)?.[1];
+      const fault = tlsFailureOf(error) ?? / TLS_FAILED: (.*)$/s.exec(error.message)?.[1];
       if (fault !== undefined) {
-        reject(insecure(url, fault, error));
+        reject(tlsFailed(url, fault, error));
         return;
       }
       const { code = error.message } = error as NodeJS.ErrnoException;
       reject(new StoreError("UNAVAILABLE", { message: `quorate: could not connect to ${url}: ${code}`, cause: error }));
     };
-    const timer = patience(clock, timeoutMs, () => failed(new Error(`no answer within ${timeoutMs} ms`)));
+    const timer = pauseAwareTimeout(clock, timeoutMs, () => failed(new Error(`no answer within ${timeoutMs} ms`)));
     const forget = onceAborted(signal, () => failed(new Error("given up")));
     session.on("error", failed);
     // If the server rejects the client's certificate, Node.js reports that only on the socket.
     socket.on("error", failed);
-    session.once("goaway", (code, _last, data) => failed(new Error(goodbye(code, data))));
+    session.once("goaway", (code, _last, data) => failed(new Error(goAwayReason(code, data))));
     // Node.js reports no error if the server just closes the connection.
     session.once("close", () => failed(new Error("connection lost")));
     // The settings show that the server speaks HTTP/2. A member that rejects the client sends its reason right after
@@ -89,18 +89,18 @@ export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOpti
         if (isSettled) return;
         settled();
         session.setLocalWindowSize(CONNECTION_BYTES);
-        resolve(new Http2Caller(session, `${host}:${port}`));
+        resolve(new Http2Client(session, `${host}:${port}`));
       }),
     );
   });
 }
 
-function goodbye(code: number, data: NodeJS.ArrayBufferView | undefined): string {
+function goAwayReason(code: number, data: NodeJS.ArrayBufferView | undefined): string {
   const why = data === undefined ? "" : `: ${Buffer.from(data.buffer, data.byteOffset, data.byteLength)}`;
   return `the other side is going away (${code})${why}`;
 }
 
-class Http2Caller implements HttpCaller {
+class Http2Client implements HttpClient {
   readonly remote: string;
   onClose: (reason: string) => void = () => {};
   readonly #session: ClientHttp2Session;
@@ -110,7 +110,7 @@ class Http2Caller implements HttpCaller {
     this.#session = session;
     this.remote = remote;
     session.on("error", (error) => this.#closed(error.message));
-    session.on("goaway", (code, _last, data) => this.#closed(goodbye(code, data)));
+    session.on("goaway", (code, _last, data) => this.#closed(goAwayReason(code, data)));
     session.on("close", () => this.#closed("connection lost"));
   }
 
@@ -204,8 +204,8 @@ class Http2Call implements HttpCall {
   #close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
-    const isTaken = this.#stream.id !== undefined && this.#stream.rstCode !== constants.NGHTTP2_REFUSED_STREAM;
-    this.onAbort(this.#reason, isTaken);
+    const mayBeProcessed = this.#stream.id !== undefined && this.#stream.rstCode !== constants.NGHTTP2_REFUSED_STREAM;
+    this.onAbort(this.#reason, mayBeProcessed);
   }
 }
 

@@ -12,9 +12,9 @@ const SOCKET_BYTES = 256 << 10;
 /** TCP keep-alive: after this much silence, the operating system checks whether the client's machine is still there. */
 const KEEP_ALIVE_MS = 10_000;
 
-const LAST_BEATS = 10;
+const LINGER_TICKS = 10;
 /** How long a rejected client has to send its first request, in ticks (seconds). */
-const REQUEST_BEATS = 2;
+const REQUEST_TICKS = 2;
 
 export class Http2Socket {
   readonly #socket: Socket;
@@ -23,8 +23,8 @@ export class Http2Socket {
   readonly #unsent: BufferGauge;
   #scheduled: "no" | "later" | "soon" = "no";
   #hasEnded = false;
-  #lastBeats = 0;
-  #refusal: string | undefined;
+  #lingerTicks = 0;
+  #rejection: string | undefined;
   readonly #guarded: (work: () => void) => void;
   readonly #flushLater = (): void => this.#guarded(() => this.#flush());
 
@@ -62,12 +62,12 @@ export class Http2Socket {
   }
 
   /** Call this every second. */
-  beat(): void {
+  tick(): void {
     if (this.#socket.writableLength === 0) this.#unsent.set(0);
-    if (this.#refusal !== undefined && ++this.#lastBeats === REQUEST_BEATS) this.refuse(this.#refusal);
-    else if (!this.#hasEnded) this.#connection.beat();
+    if (this.#rejection !== undefined && ++this.#lingerTicks === REQUEST_TICKS) this.reject(this.#rejection);
+    else if (!this.#hasEnded) this.#connection.tick();
     // The last responses may take a while to be sent.
-    else if (this.#socket.writableFinished || ++this.#lastBeats > LAST_BEATS) this.#socket.destroy();
+    else if (this.#socket.writableFinished || ++this.#lingerTicks > LINGER_TICKS) this.#socket.destroy();
   }
 
   /** Graceful shutdown: completes the requests in flight, and accepts no new ones. */
@@ -77,19 +77,19 @@ export class Http2Socket {
   }
 
   /**
-   * Like `refuse`, but leaves time for a request, because gRPC clients show a reason only as the response to a call.
+   * Like `reject`, but leaves time for a request, because gRPC clients show a reason only as the response to a call.
    */
-  refuseSoon(reason: string): void {
-    this.#refusal = reason;
+  rejectSoon(reason: string): void {
+    this.#rejection = reason;
   }
 
-  refuse(reason: string): void {
+  reject(reason: string): void {
     this.#connection.fail(CODE.calm, reason);
   }
 
   /** The client gets the reason if the socket's buffer has space for it. */
   destroy(reason: string): void {
-    this.refuse(reason);
+    this.reject(reason);
     this.#flush();
     this.#socket.destroy();
   }

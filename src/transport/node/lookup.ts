@@ -8,24 +8,24 @@ import { now } from "../../platform/node/real-time.ts";
 
 type LookupResult = readonly [NodeJS.ErrnoException | null, LookupAddress[]];
 
-const known = new Map<string, { readonly answer: Promise<LookupResult>; endsAt: number }>();
+const cache = new Map<string, { readonly pending: Promise<LookupResult>; expiresAt: number }>();
 
 export const lookup: LookupFunction = (host, { all, ...options }, callback) => {
-  const question = JSON.stringify([host, options]);
-  const begunAt = now();
-  let found = known.get(question);
-  if (found === undefined || found.endsAt <= begunAt) {
-    const answer = new Promise<LookupResult>((resolve) =>
+  const cacheKey = JSON.stringify([host, options]);
+  const startedAt = now();
+  let found = cache.get(cacheKey);
+  if (found === undefined || found.expiresAt <= startedAt) {
+    const pending = new Promise<LookupResult>((resolve) =>
       ask(host, { ...options, all: true }, (...result) => {
         // A result is cached for as long as the lookup took. So a quick result is never stale.
-        known.get(question)!.endsAt = 2 * now() - begunAt;
+        cache.get(cacheKey)!.expiresAt = 2 * now() - startedAt;
         resolve(result);
       }),
     );
-    found = { answer, endsAt: Number.POSITIVE_INFINITY };
-    known.set(question, found);
+    found = { pending, expiresAt: Number.POSITIVE_INFINITY };
+    cache.set(cacheKey, found);
   }
-  void found.answer.then(([error, addresses]) => {
+  void found.pending.then(([error, addresses]) => {
     if (error !== null || all === true) callback(error, addresses);
     else callback(null, addresses[0]!.address, addresses[0]!.family);
   });

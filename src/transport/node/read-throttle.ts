@@ -38,7 +38,7 @@ interface Throttled {
 interface Queues {
   readonly short: Set<Throttled>;
   readonly long: Set<Throttled>;
-  isShortsTurn: boolean;
+  isShortNext: boolean;
 }
 
 export class ReadThrottle {
@@ -90,7 +90,7 @@ export class ReadThrottle {
 
   #enqueue(throttled: Throttled): void {
     const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
-    const queues = this.#queues.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortsTurn: true };
+    const queues = this.#queues.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortNext: true };
     this.#queues.set(throttled.address, queues);
     if (!queues.short.has(throttled)) (isShort ? queues.short : queues.long).add(throttled);
     if (this.#isScheduled) return;
@@ -99,7 +99,7 @@ export class ReadThrottle {
   }
 
   readonly #run = (): void => {
-    const begunAt = this.#clock.now() - this.#workedMs;
+    const startedAt = this.#clock.now() - this.#workedMs;
     while (this.#workedMs < SLICE_MS) {
       const throttled = this.#next();
       if (throttled === undefined) {
@@ -107,7 +107,7 @@ export class ReadThrottle {
         return;
       }
       this.#read(throttled);
-      this.#workedMs = this.#clock.now() - begunAt;
+      this.#workedMs = this.#clock.now() - startedAt;
     }
     // A pause of the whole process must not look like work.
     this.#rest = this.#clock.after(this.#restFactor * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
@@ -117,8 +117,8 @@ export class ReadThrottle {
   #next(): Throttled | undefined {
     for (const [address, queues] of this.#queues) {
       this.#queues.delete(address);
-      const isShort = queues.long.size === 0 || (queues.isShortsTurn && queues.short.size > 0);
-      queues.isShortsTurn = !isShort;
+      const isShort = queues.long.size === 0 || (queues.isShortNext && queues.short.size > 0);
+      queues.isShortNext = !isShort;
       const queue = isShort ? queues.short : queues.long;
       const [throttled] = queue;
       if (throttled === undefined) continue;

@@ -4,7 +4,8 @@ import { StoreError } from "../../base/errors.ts";
 /** Error codes for bad certificates, and for a side that speaks no TLS. */
 const TLS_CODES =
   /^(EPROTO|ERR_SSL_|ERR_TLS_|CERT_|CRL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE)/;
-const DISTRUST = "no authority that is trusted here has signed the server's certificate (see --cacert, trustedCaFile)";
+const UNTRUSTED_CA =
+  "no authority that is trusted here has signed the server's certificate (see --cacert, trustedCaFile)";
 /** What OpenSSL's obscure reasons mean. */
 const REASONS: readonly (readonly [RegExp, string])[] = [
   [/^(wrong version number|packet length too long)$/, "no TLS is spoken there (write ws:// or http://)"],
@@ -15,17 +16,17 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   ],
   [/alert certificate expired$/, "the client's certificate has expired"],
   [/^certificate has expired$/, "the server's certificate has expired"],
-  [/^(self[- ]signed certificate|unable to (get|verify))\b/, DISTRUST],
+  [/^(self[- ]signed certificate|unable to (get|verify))\b/, UNTRUSTED_CA],
 ];
 
 /** Returns why TLS failed, or undefined if the error has another cause. */
-export function tlsFaultOf(error: Error): string | undefined {
+export function tlsFailureOf(error: Error): string | undefined {
   if (!("code" in error) || !TLS_CODES.test(String(error.code))) return undefined;
   // OpenSSL's messages also name lines of its source. Keep only the reason.
   const reason = /SSL routines:[^:]*:([^:]+)/.exec(error.message)?.[1] ?? error.message;
   return REASONS.find(([pattern]) => pattern.test(reason))?.[1] ?? reason;
 }
 
-export function insecure(url: string, reason: string, cause?: Error): StoreError {
+export function tlsFailed(url: string, reason: string, cause?: Error): StoreError {
   return new StoreError("TLS_FAILED", { message: `quorate: no secure connection to ${url}: ${reason}`, cause });
 }

@@ -16,7 +16,7 @@ import {
   TLSSocket,
 } from "node:tls";
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
-import { patience, type Timer } from "../../platform/clock.ts";
+import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
@@ -32,7 +32,7 @@ const TLS_HANDSHAKE_BYTES_MAX = 32 << 10;
 const PEM = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g;
 const PEM_START = /-----BEGIN CERTIFICATE-----/g;
 /** The extended key usage "server authentication". The certificates of members have it, and those of clients do not. */
-const SERVES = "1.3.6.1.5.5.7.3.1";
+const SERVER_AUTH_OID = "1.3.6.1.5.5.7.3.1";
 const PROTOCOLS = ["h2", "http/1.1"];
 /** A renegotiation is a handshake that the limits for handshakes would not see. */
 const NO_RENEGOTIATION = { secureOptions: constants.SSL_OP_NO_RENEGOTIATION };
@@ -60,7 +60,7 @@ export class CertificateFiles {
   #loaded: LoadedCertificates;
   #stamp: string;
   /** Why the newest files could not be used. */
-  #fault: string | undefined;
+  #loadError: string | undefined;
 
   /** Throws `BAD_CONFIG` if the files cannot be used. */
   constructor(files: TlsFiles, log: Logger) {
@@ -81,12 +81,13 @@ export class CertificateFiles {
       this.#loaded = this.#load();
       // Record the stamp only after a successful load. After a failure, the next call retries the same files.
       this.#stamp = stamp;
-      this.#fault = undefined;
+      this.#loadError = undefined;
       this.#log.info({ file: this.#files.certFile ?? this.#files.trustedCaFile }, "certificates were read again");
     } catch (error) {
       const reason = textOf(error);
-      if (reason !== this.#fault) this.#log.warn({ reason }, "new certificates cannot be used: the former ones stay");
-      this.#fault = reason;
+      if (reason !== this.#loadError)
+        this.#log.warn({ reason }, "new certificates cannot be used: the former ones stay");
+      this.#loadError = reason;
     }
     return this.#loaded;
   }
@@ -99,8 +100,8 @@ export class CertificateFiles {
       ...(trustedCaFile === undefined ? {} : { ca: read(trustedCaFile) }),
     };
     try {
-      const ends = (pem.cert?.match(PEM) ?? []).map((each) => Date.parse(new X509Certificate(each).validTo));
-      const expiresAt = ends.length === 0 ? undefined : Math.min(...ends);
+      const expiries = (pem.cert?.match(PEM) ?? []).map((each) => Date.parse(new X509Certificate(each).validTo));
+      const expiresAt = expiries.length === 0 ? undefined : Math.min(...expiries);
       // Check `trustedCaFile` here. OpenSSL would accept a file without certificates, and then trust nobody. It would
       // also accept a truncated file.
       const authorities = pem.ca?.match(PEM)?.length ?? 0;
@@ -144,13 +145,13 @@ function read(file: string): string {
 export interface TlsRules {
   readonly credentials: CertificateFiles;
   /** Mutual TLS: whether callers need a certificate from a trusted CA. */
-  readonly asksCertificates: boolean;
+  readonly requiresClientCert: boolean;
 }
 
 /** The server's side of the handshakes at one port. */
 export class TlsAcceptor {
   readonly #credentials: CertificateFiles;
-  readonly #asks: boolean;
+  readonly #requiresClientCert: boolean;
   readonly #forMembers: boolean;
   readonly #server: Server;
   readonly #handshakeMs: number;
@@ -160,9 +161,9 @@ export class TlsAcceptor {
   readonly #waiting = new Map<string, TlsHandshake>();
   #used: LoadedCertificates;
 
-  constructor({ credentials, asksCertificates }: TlsRules, forMembers: boolean, handshakeMs: number, http2: boolean) {
+  constructor({ credentials, requiresClientCert }: TlsRules, forMembers: boolean, handshakeMs: number, http2: boolean) {
     this.#credentials = credentials;
-    this.#asks = asksCertificates;
+    this.#requiresClientCert = requiresClientCert;
     this.#forMembers = forMembers;
     this.#handshakeMs = handshakeMs;
     this.#used = credentials.current;
@@ -170,15 +171,15 @@ export class TlsAcceptor {
       ...this.#used.pem,
       ...NO_RENEGOTIATION,
       ALPNProtocols: PROTOCOLS.filter((protocol) => http2 || protocol !== "h2"),
-      requestCert: asksCertificates,
-      // `#refusalOf` checks the certificate instead, so that the other side gets a reason.
+      requestCert: requiresClientCert,
+      // `#rejectionOf` checks the certificate instead, so that the other side gets a reason.
       rejectUnauthorized: false,
     });
     this.#server.on("secureConnection", (socket) => {
       const opened = this.#take(socket);
       socket.allowHalfOpen = true;
       if (opened === undefined) socket.destroy();
-      else opened(socket, this.#refusalOf(socket));
+      else opened(socket, this.#rejectionOf(socket));
     });
     this.#server.on("tlsClientError", (error, socket) => this.#take(socket)?.(undefined, reasonOf(error)));
   }
@@ -201,7 +202,7 @@ export class TlsAcceptor {
     // If the same addresses come again, the earlier socket is gone.
     this.#waiting.get(addresses)?.plain.destroy();
     // Node's own timeout restarts with each byte, and does not close the socket.
-    const timer = patience(clock, this.#handshakeMs, () => fail("the TLS handshake was not finished in time"));
+    const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => fail("the TLS handshake was not finished in time"));
     const fail = (reason: string): void => {
       this.#take(plain)?.(undefined, reason);
       plain.destroy();
@@ -251,19 +252,19 @@ export class TlsAcceptor {
     return handshake?.opened;
   }
 
-  #refusalOf(socket: TLSSocket): string | undefined {
-    if (!this.#asks) return undefined;
+  #rejectionOf(socket: TLSSocket): string | undefined {
+    if (!this.#requiresClientCert) return undefined;
     const certificate = socket.getPeerCertificate();
     if (Object.keys(certificate).length === 0) return "a certificate is needed here";
-    if (!socket.authorized) return CERTIFICATE_FAULTS[String(socket.authorizationError)] ?? FOREIGN;
-    if (this.#forMembers && certificate.ext_key_usage?.includes(SERVES) !== true) {
+    if (!socket.authorized) return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
+    if (this.#forMembers && certificate.ext_key_usage?.includes(SERVER_AUTH_OID) !== true) {
       return "the certificate is a client's, not a member's";
     }
     return undefined;
   }
 }
 
-type OnOpened = (socket: TLSSocket | undefined, refusal: string | undefined) => void;
+type OnOpened = (socket: TLSSocket | undefined, rejection: string | undefined) => void;
 
 interface TlsHandshake {
   readonly plain: Socket;
@@ -271,20 +272,21 @@ interface TlsHandshake {
   readonly timer: Timer;
 }
 
-const FOREIGN = "no trusted authority has signed the certificate";
-const CERTIFICATE_FAULTS: Readonly<Record<string, string>> = {
+const UNTRUSTED_CA = "no trusted authority has signed the certificate";
+const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: "the certificate has expired",
   CERT_NOT_YET_VALID: "the certificate is not valid yet",
   INVALID_PURPOSE: "the certificate is not for clients (extended key usage)",
 };
 
 /** The TLS alerts of clients that reject a certificate. */
-const DISTRUST = /alert (unknown ca|bad certificate|certificate unknown|certificate expired|unsupported certificate)$/;
+const REJECTION_ALERTS =
+  /alert (unknown ca|bad certificate|certificate unknown|certificate expired|unsupported certificate)$/;
 
 /** Describes the error, without the locations in OpenSSL's source. */
 function reasonOf(error: Error): string {
   const reason = "reason" in error && typeof error.reason === "string" ? error.reason : error.message;
-  if (DISTRUST.test(reason)) return `the other side does not trust this certificate (${reason})`;
+  if (REJECTION_ALERTS.test(reason)) return `the other side does not trust this certificate (${reason})`;
   return `the TLS handshake failed: ${reason}`;
 }
 

@@ -14,8 +14,8 @@ import type { Duplex } from "node:stream";
 import { type RawData, WebSocket, WebSocketServer } from "ws";
 import { onceAborted } from "../../base/abort.ts";
 import { put32 } from "../../base/bytes.ts";
-import { badConfig, FAILURES, isError, messageOf, StoreError } from "../../base/errors.ts";
-import { patience, type Timer } from "../../platform/clock.ts";
+import { badConfig, ERRORS, isError, messageOf, StoreError } from "../../base/errors.ts";
+import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import { type Logger, silent } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { descriptorLimit, descriptorOf } from "../../platform/node/fd-limit.ts";
@@ -28,7 +28,7 @@ import {
   parseListenAddress,
 } from "../address.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
-import { type HttpAnswer, type HttpExchange, sendAnswer, textAnswer } from "../http-exchange.ts";
+import { type HttpExchange, type HttpResponse, sendResponse, textResponse } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
   BACKLOG_BYTES_MAX,
@@ -38,8 +38,8 @@ import {
   type ListenOptions,
   type Network,
 } from "../network.ts";
-import { RefusalLog } from "../rejection-log.ts";
-import { listeningHost, reachedAt } from "./advertise-address.ts";
+import { RejectionLog } from "../rejection-log.ts";
+import { advertiseUrlOf, listeningHost } from "./advertise-address.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { Http1Exchange } from "./http1.ts";
@@ -47,7 +47,7 @@ import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
 import { ReadThrottle } from "./read-throttle.ts";
 import type { Tls, TlsAcceptor } from "./tls.ts";
-import { insecure, tlsFaultOf } from "./tls-failure.ts";
+import { tlsFailed, tlsFailureOf } from "./tls-failure.ts";
 
 const clock = new NodeClock();
 const ignore = (): void => {};
@@ -60,7 +60,7 @@ const UNAUTHENTICATED_MAX = 1_024;
 /** The maximum number of pipelined HTTP/1.1 requests per connection. */
 const PIPELINED_MAX = 128;
 /** How many TLS handshakes start per event loop iteration. Each takes about a millisecond. */
-const HANDSHAKES_PER_TURN = 4;
+const HANDSHAKES_PER_ITERATION = 4;
 /** The share of the time for TLS with unauthenticated callers. It is large, because all clients connect after a restart. */
 const TLS_TIME_SHARE = 0.75;
 /** The maximum number of WebSocket pings per second on an unauthenticated connection. Each pong costs a system call. */
@@ -69,15 +69,15 @@ const PINGS_MAX = 16;
 const CHUNK_OVERHEAD = 256;
 /** How long a request may take to arrive, and how long the caller may stop reading its response. */
 const REQUEST_MS = 10_000;
-const LOOK_MS = 1_000;
+const TICK_MS = 1_000;
 /** How long an HTTP/1.1 connection may be idle. */
-const KEEP_MS = 75_000;
+const KEEP_ALIVE_MS = 75_000;
 /** The start of HTTP/2's preface. No method of HTTP/1.1 begins with it. */
 const HTTP2_START = "PRI";
 /** The first byte of a TLS handshake, and of no text. */
 const TLS_START = 0x16;
-/** If there is no capacity for a new socket, the sockets that have been in `#strangers` for this long are closed. */
-const STRANGER_MS = 1_000;
+/** If there is no capacity for a new socket, the sockets that have been in `#untrusted` for this long are closed. */
+const UNTRUSTED_MS = 1_000;
 /**
  * At capacity, this many new sockets may stay open, so that a rejection over WebSocket or HTTP/2 can give the reason.
  */
@@ -89,23 +89,23 @@ const SURPLUS_MAX = 16;
 const SHORT_FRAME_BYTES = "bun" in process.versions ? -1 : 4_000;
 const NORMAL = 1_000;
 /** A header of a rejected handshake, with the error code. */
-const REFUSAL = "quorate-refusal";
+const REJECTION_HEADER = "quorate-refusal";
 /** Another header, with the reason for `TLS_FAILED`. */
-const REASON = "quorate-reason";
-const NO_ROOM = "TOO_MANY_CONNECTIONS";
-const FOREIGN = "FORBIDDEN_ORIGIN";
-const INSECURE = "TLS_FAILED";
+const REASON_HEADER = "quorate-reason";
+const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
+const FORBIDDEN_ORIGIN = "FORBIDDEN_ORIGIN";
+const TLS_FAILED = "TLS_FAILED";
 const ADVERTISE =
   "ask for the member's IP address, name the host in its --advertise-client-url, or let a proxy send `Host: localhost`";
 /** gRPC's status code. */
 const UNAUTHENTICATED = "16";
-const REFUSALS = {
-  [NO_ROOM]: "has no room for another connection",
+const REJECTIONS = {
+  [TOO_MANY_CONNECTIONS]: "has no room for another connection",
   // Quorate's clients send no `Origin`, so a proxy in between has added it.
-  [FOREIGN]: "does not allow the origin of this request",
+  [FORBIDDEN_ORIGIN]: "does not allow the origin of this request",
 } as const;
 /** Load balancers request these paths under any host name. The responses contain no metrics. */
-const HARMLESS = /^\/(health|livez|readyz|version)\b/;
+const PROBE_PATHS = /^\/(health|livez|readyz|version)\b/;
 const UNSUPPORTED = 1_003;
 const TEXT = "text/plain; charset=utf-8";
 
@@ -132,19 +132,19 @@ export interface WebSocketNetworkOptions {
 export class WebSocketNetwork implements Network {
   readonly #backlogBytes: number;
   readonly #tls: Tls | undefined;
-  readonly #refusals: RefusalLog;
+  readonly #rejections: RejectionLog;
 
   constructor({ backlogBytes = BACKLOG_BYTES_MAX, tls, log = silent }: WebSocketNetworkOptions = {}) {
     this.#backlogBytes = backlogBytes;
     this.#tls = tls;
-    this.#refusals = new RefusalLog(log, clock);
+    this.#rejections = new RejectionLog(log, clock);
   }
 
   async listen(options: ListenOptions): Promise<Listener> {
     const address = parseListenAddress(options.url);
     const acceptor = address.secure ? this.#tls?.acceptor(options.isForPeers === true, options.http2) : undefined;
     if (address.secure && acceptor === undefined) throw noCertificate(options.url);
-    const listener = new WebSocketListener(address, options, this.#backlogBytes, acceptor, this.#refusals);
+    const listener = new WebSocketListener(address, options, this.#backlogBytes, acceptor, this.#rejections);
     await listener.open();
     return listener;
   }
@@ -165,7 +165,7 @@ export class WebSocketNetwork implements Network {
       const socket = new WebSocket(target, options);
       let failure: string | undefined;
       // The library's own timeout restarts with each byte. This one limits the whole attempt.
-      const timer = patience(clock, timeoutMs, () => {
+      const timer = pauseAwareTimeout(clock, timeoutMs, () => {
         failure = `no answer within ${timeoutMs} ms`;
         socket.terminate();
       });
@@ -176,9 +176,9 @@ export class WebSocketNetwork implements Network {
       };
       socket.on("error", (error) => {
         settled();
-        const fault = failure === undefined ? tlsFaultOf(error) : undefined;
+        const fault = failure === undefined ? tlsFailureOf(error) : undefined;
         if (fault !== undefined) {
-          reject(insecure(url, fault, error));
+          reject(tlsFailed(url, fault, error));
           return;
         }
         const code = codeOf(error);
@@ -189,19 +189,19 @@ export class WebSocketNetwork implements Network {
       socket.on("unexpected-response", (request, response) => {
         settled();
         request.destroy();
-        const refusal = response.headers[REFUSAL];
-        if (refusal === INSECURE) {
-          reject(insecure(url, String(response.headers[REASON])));
+        const rejection = response.headers[REJECTION_HEADER];
+        if (rejection === TLS_FAILED) {
+          reject(tlsFailed(url, String(response.headers[REASON_HEADER])));
           return;
         }
-        if (refusal === NO_ROOM || refusal === FOREIGN) {
-          reject(new StoreError(refusal, { message: `quorate: ${url} ${REFUSALS[refusal]}` }));
+        if (rejection === TOO_MANY_CONNECTIONS || rejection === FORBIDDEN_ORIGIN) {
+          reject(new StoreError(rejection, { message: `quorate: ${url} ${REJECTIONS[rejection]}` }));
           return;
         }
         const { statusCode = 0, statusMessage, headers } = response;
         const onward = headers.location === undefined ? "" : `, which sends the client on to ${headers.location}`;
-        const answer = `${statusCode} ${STATUS_CODES[statusCode] ?? statusMessage}${onward}`;
-        const message = `quorate: could not connect to ${url}: a server or proxy answered ${answer} (docs/operations/proxies.md)`;
+        const statusText = `${statusCode} ${STATUS_CODES[statusCode] ?? statusMessage}${onward}`;
+        const message = `quorate: could not connect to ${url}: a server or proxy answered ${statusText} (docs/operations/proxies.md)`;
         reject(new StoreError("UNAVAILABLE", { message, details: { httpStatus: statusCode } }));
       });
       let stream: Socket;
@@ -289,7 +289,7 @@ class WebSocketConnection implements Connection {
   }
 
   /** Call this every second. A socket reports no "drain" after short writes. */
-  beat(): void {
+  tick(): void {
     this.#pings = 0;
     if (this.bufferedBytes === 0) this.#unsent?.set(0);
   }
@@ -359,7 +359,7 @@ class WebSocketListener implements Listener {
   readonly #options: ListenOptions;
   readonly #backlogBytes: number;
   readonly #acceptor: TlsAcceptor | undefined;
-  readonly #refusals: RefusalLog;
+  readonly #rejections: RejectionLog;
   /**
    * Accepts the sockets, and sniffs their first bytes. On Bun, an HTTP server that listens itself would respond to TLS
    * handshakes in plain text.
@@ -371,19 +371,19 @@ class WebSocketListener implements Listener {
   /** Every socket, with its connection if it speaks WebSocket or HTTP/2. */
   readonly #sockets = new Map<Duplex, WebSocketConnection | Http2Socket | undefined>();
   /** Sockets with their HTTP/1.1 requests in flight. */
-  readonly #answering = new Map<Duplex, Set<Http1Exchange>>();
+  readonly #http1Exchanges = new Map<Duplex, Set<Http1Exchange>>();
   readonly #budget: MemoryBudget;
   readonly #accounts = new Map<object, MemoryAccount>();
   /** Sockets that have not authenticated, while authentication is enabled. */
   readonly #unauthenticated = new AddressQueue<Duplex>();
   readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex));
   /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
-  readonly #refusedThrottle = new ReadThrottle(clock, () => false);
+  readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
   /** Sockets whose protocol is known. Only these can be throttled. */
-  readonly #speaking = new Set<Socket>();
+  readonly #identified = new Set<Socket>();
   /** Sockets that wait for their TLS handshake. */
   readonly #handshakes = new Set<Socket>();
-  #begunHandshakes = 0;
+  #startedHandshakes = 0;
   /** The stream below each TLS socket. */
   readonly #ciphertexts = new WeakMap<object, CiphertextStream>();
   /** The TLS socket above each plain one, once the handshake is over. */
@@ -393,7 +393,7 @@ class WebSocketListener implements Listener {
     clock,
     (plain) => {
       const socket = this.#secured.get(plain);
-      return socket !== undefined && this.#speaking.has(socket) && this.#isExempt(socket);
+      return socket !== undefined && this.#identified.has(socket) && this.#isExempt(socket);
     },
     TLS_TIME_SHARE,
   );
@@ -401,12 +401,12 @@ class WebSocketListener implements Listener {
    * Untrusted sockets: those without `trust()` and without a request in flight, oldest first. The value is the time at
    * which each was added.
    */
-  readonly #strangers = new Map<Duplex, number>();
-  /** The same sockets, if there is a `maxStrangers`. */
-  readonly #strangersByAddress = new AddressQueue<Duplex>();
+  readonly #untrusted = new Map<Duplex, number>();
+  /** The same sockets, if there is a `maxUntrusted`. */
+  readonly #untrustedByAddress = new AddressQueue<Duplex>();
   /** Sockets that arrived when the listener was at capacity. */
   readonly #surplus = new Set<Duplex>();
-  #beat: Timer | undefined;
+  #ticker: Timer | undefined;
   url: string = "";
   #closed: Promise<void> | undefined;
 
@@ -415,13 +415,13 @@ class WebSocketListener implements Listener {
     options: ListenOptions,
     backlogBytes: number,
     acceptor: TlsAcceptor | undefined,
-    refusals: RefusalLog,
+    rejections: RejectionLog,
   ) {
     this.#address = address;
     this.#options = options;
     this.#backlogBytes = backlogBytes;
     this.#acceptor = acceptor;
-    this.#refusals = refusals;
+    this.#rejections = rejections;
     this.#budget = options.budget ?? new MemoryBudget(Infinity);
     const upgrader = {
       noServer: true,
@@ -436,20 +436,22 @@ class WebSocketListener implements Listener {
     const limits = {
       headersTimeout: REQUEST_MS,
       requestTimeout: REQUEST_MS,
-      connectionsCheckingInterval: LOOK_MS,
-      keepAliveTimeout: KEEP_MS,
-      // `#answer` rejects a request without a host, or with an unknown `Expect`. If Node.js did, no limit would count
+      connectionsCheckingInterval: TICK_MS,
+      keepAliveTimeout: KEEP_ALIVE_MS,
+      // `#handleHttp1` rejects a request without a host, or with an unknown `Expect`. If Node.js did, no limit would count
       // the request or its body while the response waits behind an earlier one.
       requireHostHeader: false,
       // Node.js calls this from 24.9 on. Older releases emit "upgrade" for offers of HTTP/2 too, so `#upgrade` checks
       // again.
-      shouldUpgradeCallback: asksForWebSocket,
+      shouldUpgradeCallback: isWebSocketUpgrade,
     };
     this.#http = createHttpServer(limits, (request, response) =>
-      this.#guarded(request.socket, () => this.#answer(request, response)),
+      this.#guarded(request.socket, () => this.#handleHttp1(request, response)),
     );
     this.#http.on("checkExpectation", (request, response) =>
-      this.#guarded(request.socket, () => this.#answer(request, response, textAnswer(417, "unknown expectation\n"))),
+      this.#guarded(request.socket, () =>
+        this.#handleHttp1(request, response, textResponse(417, "unknown expectation\n")),
+      ),
     );
     // Also closes a socket whose response is not being read.
     this.#http.timeout = REQUEST_MS;
@@ -457,11 +459,11 @@ class WebSocketListener implements Listener {
       this.#guarded(request.socket, () => this.#upgrade(request, socket, head)),
     );
     this.#server = createServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
-      this.#take(socket);
-      firstBytes(socket, (protocol) => {
-        if (this.#acceptor === undefined && protocol !== "tls") this.#speak(protocol, socket);
+      this.#accept(socket);
+      sniffProtocol(socket, (protocol) => {
+        if (this.#acceptor === undefined && protocol !== "tls") this.#serveProtocol(protocol, socket);
         else if (this.#acceptor !== undefined && protocol === "tls") this.#queueHandshake(this.#acceptor, socket);
-        else this.#refuse(socket, protocol, protocol === "tls" ? "no TLS is spoken here" : "only TLS is spoken here");
+        else this.#reject(socket, protocol, protocol === "tls" ? "no TLS is spoken here" : "only TLS is spoken here");
       });
     });
   }
@@ -482,14 +484,14 @@ class WebSocketListener implements Listener {
     });
     // On this event, Node.js starts to check for requests that take too long to arrive.
     this.#http.emit("listening");
-    this.#beat = clock.every(LOOK_MS, () => {
-      for (const connection of this.#sockets.values()) connection?.beat();
+    this.#ticker = clock.every(TICK_MS, () => {
+      for (const connection of this.#sockets.values()) connection?.tick();
       // Authentication may have been enabled or disabled.
-      for (const socket of this.#speaking) this.#restrict(socket);
+      for (const socket of this.#identified) this.#restrict(socket);
     });
     const bound = server.address();
     const boundPort = typeof bound === "object" && bound !== null ? bound.port : port;
-    this.url = await reachedAt({ host, port: boundPort, secure: this.#address.secure });
+    this.url = await advertiseUrlOf({ host, port: boundPort, secure: this.#address.secure });
   }
 
   close(): Promise<void> {
@@ -499,16 +501,16 @@ class WebSocketListener implements Listener {
       });
       this.#server.close(() => {
         this.#http.close();
-        this.#beat?.cancel();
+        this.#ticker?.cancel();
         this.#throttle.close();
-        this.#refusedThrottle.close();
+        this.#rejectedThrottle.close();
         this.#tlsThrottle.close();
         late.cancel();
         resolve();
       });
       for (const [socket, connection] of this.#sockets) {
         if (connection !== undefined) connection.close("the listener was closed");
-        else if (!this.#answering.has(socket)) socket.destroy();
+        else if (!this.#http1Exchanges.has(socket)) socket.destroy();
       }
     });
     return this.#closed;
@@ -517,10 +519,10 @@ class WebSocketListener implements Listener {
   #register(socket: Socket): void {
     const remote = remoteOf(socket);
     this.#sockets.set(socket, undefined);
-    this.#addStranger(socket);
+    this.#addUntrusted(socket);
     const account = this.#budget.open(() => {
       const message = "the memory budget for clients is used up, and this connection holds most of it";
-      this.#refusals.note(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
+      this.#rejections.record(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
       socket.destroy();
     }, hostOf(remote));
     this.#accounts.set(socket, account);
@@ -528,14 +530,14 @@ class WebSocketListener implements Listener {
     socket.on("close", () => this.#forget(socket));
   }
 
-  #addStranger(socket: Socket): void {
-    this.#strangers.set(socket, clock.now());
-    if (this.#options.maxStrangers !== undefined) this.#strangersByAddress.add(socket, remoteOf(socket));
+  #addUntrusted(socket: Socket): void {
+    this.#untrusted.set(socket, clock.now());
+    if (this.#options.maxUntrusted !== undefined) this.#untrustedByAddress.add(socket, remoteOf(socket));
   }
 
-  #deleteStranger(socket: Duplex): void {
-    this.#strangers.delete(socket);
-    this.#strangersByAddress.delete(socket);
+  #deleteUntrusted(socket: Duplex): void {
+    this.#untrusted.delete(socket);
+    this.#untrustedByAddress.delete(socket);
   }
 
   /**
@@ -544,7 +546,7 @@ class WebSocketListener implements Listener {
   #isExempt(socket: Duplex): boolean {
     if (this.#accounts.get(socket)?.isUnauthenticated === true) return false;
     // The peer port has no users. There, a socket is unauthenticated until it has passed the peer handshake.
-    if (this.#options.isForPeers === true && this.#strangers.has(socket)) return false;
+    if (this.#options.isForPeers === true && this.#untrusted.has(socket)) return false;
     this.#unauthenticated.delete(socket);
     return true;
   }
@@ -561,10 +563,10 @@ class WebSocketListener implements Listener {
     }
   }
 
-  #take(socket: Socket): void {
+  #accept(socket: Socket): void {
     this.#register(socket);
-    const { maxStrangers = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, sparesDescriptors = 0 } = this.#options;
-    if (this.#strangers.size > maxStrangers) this.#drop(this.#strangersByAddress.victim ?? socket);
+    const { maxUntrusted = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, reservedFds = 0 } = this.#options;
+    if (this.#untrusted.size > maxUntrusted) this.#drop(this.#untrustedByAddress.victim ?? socket);
     // Most file descriptors are reserved for authenticated clients.
     if (this.#unauthenticated.size > Math.min(maxUnauthenticated, descriptorLimit() / 4)) {
       const victim = this.#unauthenticated.victim ?? socket;
@@ -574,11 +576,11 @@ class WebSocketListener implements Listener {
     // A new socket gets the lowest free descriptor. If that is a reserved one, the listener is at capacity.
     const number = descriptorOf(socket) ?? 0;
     const { maxSockets = SOCKETS_MAX } = this.#options;
-    if (this.#sockets.size <= maxSockets && number < descriptorLimit() - sparesDescriptors) return;
+    if (this.#sockets.size <= maxSockets && number < descriptorLimit() - reservedFds) return;
     // Free some capacity for the next attempt.
-    for (const [stranger, since] of this.#strangers) {
-      if (clock.now() - since < STRANGER_MS) break;
-      this.#drop(stranger);
+    for (const [untrusted, since] of this.#untrusted) {
+      if (clock.now() - since < UNTRUSTED_MS) break;
+      this.#drop(untrusted);
     }
     if (this.#surplus.size < SURPLUS_MAX) this.#surplus.add(socket);
     else this.#drop(socket);
@@ -589,25 +591,25 @@ class WebSocketListener implements Listener {
     const connection = this.#sockets.get(socket);
     // During its TLS handshake, a client cannot read the rejection, and would report that the port speaks no TLS.
     const isUnderstood = this.#acceptor === undefined || "encrypted" in socket;
-    if (connection === undefined && isUnderstood) refuseFull(socket);
-    else connection?.destroy(`${NO_ROOM}: no room for another connection`);
+    if (connection === undefined && isUnderstood) rejectAtCapacity(socket);
+    else connection?.destroy(`${TOO_MANY_CONNECTIONS}: no room for another connection`);
     socket.destroy();
     this.#forget(socket);
   }
 
   #forget(socket: Duplex): void {
     this.#sockets.delete(socket);
-    this.#deleteStranger(socket);
+    this.#deleteUntrusted(socket);
     this.#surplus.delete(socket);
     this.#unauthenticated.delete(socket);
-    this.#speaking.delete(socket as Socket);
+    this.#identified.delete(socket as Socket);
     this.#handshakes.delete(socket as Socket);
     this.#throttle.delete(socket);
-    this.#refusedThrottle.delete(socket);
+    this.#rejectedThrottle.delete(socket);
     this.#accounts.get(socket)?.close();
     this.#accounts.delete(socket);
-    const exchanges = this.#answering.get(socket) ?? [];
-    this.#answering.delete(socket);
+    const exchanges = this.#http1Exchanges.get(socket) ?? [];
+    this.#http1Exchanges.delete(socket);
     for (const exchange of exchanges) exchange.closed();
   }
 
@@ -617,33 +619,33 @@ class WebSocketListener implements Listener {
       work();
     } catch (error) {
       const fault = new StoreError("INTERNAL", { message: `internal error: ${messageOf(error)}`, cause: error });
-      this.#refusals.note(remoteOf(socket), fault, "this side");
+      this.#rejections.record(remoteOf(socket), fault, "this side");
       socket.destroy();
     }
   }
 
-  #speak(protocol: Protocol, socket: Socket): void {
+  #serveProtocol(protocol: Protocol, socket: Socket): void {
     if (protocol === "http2") this.#serveHttp2(socket);
     else this.#http.emit("connection", socket);
     if (!this.#sockets.has(socket)) return;
-    this.#speaking.add(socket);
+    this.#identified.add(socket);
     this.#restrict(socket);
   }
 
   /** Any client can start a handshake, and thousands in one iteration would block the event loop for seconds. */
   #queueHandshake(acceptor: TlsAcceptor, plain: Socket): void {
     this.#handshakes.add(plain);
-    this.#beginHandshakes(acceptor);
+    this.#startHandshakes(acceptor);
   }
 
-  #beginHandshakes(acceptor: TlsAcceptor): void {
+  #startHandshakes(acceptor: TlsAcceptor): void {
     for (const plain of this.#handshakes) {
-      if (this.#begunHandshakes >= HANDSHAKES_PER_TURN) return;
+      if (this.#startedHandshakes >= HANDSHAKES_PER_ITERATION) return;
       this.#handshakes.delete(plain);
-      if (this.#begunHandshakes++ === 0) {
+      if (this.#startedHandshakes++ === 0) {
         clock.defer(() => {
-          this.#begunHandshakes = 0;
-          this.#beginHandshakes(acceptor);
+          this.#startedHandshakes = 0;
+          this.#startHandshakes(acceptor);
         });
       }
       if (!plain.destroyed) this.#secure(acceptor, plain);
@@ -658,7 +660,7 @@ class WebSocketListener implements Listener {
       this.#tlsThrottle.add(plain, hostOf(remote), stream);
       plain.once("close", () => this.#tlsThrottle.delete(plain));
     }
-    acceptor.open(plain, stream, (socket, refusal) => {
+    acceptor.open(plain, stream, (socket, rejection) => {
       if (socket !== undefined) {
         this.#secured.set(plain, socket);
         if (stream !== undefined) this.#ciphertexts.set(socket, stream);
@@ -670,29 +672,35 @@ class WebSocketListener implements Listener {
         }
         this.#register(socket);
         if (isSurplus) this.#surplus.add(socket);
-        firstBytes(socket, (protocol) => {
-          if (refusal === undefined) this.#speak(protocol, socket);
-          else this.#refuse(socket, protocol, refusal);
+        sniffProtocol(socket, (protocol) => {
+          if (rejection === undefined) this.#serveProtocol(protocol, socket);
+          else this.#reject(socket, protocol, rejection);
         });
-      } else if (refusal !== undefined && this.#closed === undefined && this.#sockets.has(plain)) {
+      } else if (rejection !== undefined && this.#closed === undefined && this.#sockets.has(plain)) {
         // Log this only if the other side closed the socket.
-        this.#refusals.note(remote, new StoreError(INSECURE, { message: refusal }), "the other side");
+        this.#rejections.record(remote, new StoreError(TLS_FAILED, { message: rejection }), "the other side");
       }
     });
   }
 
   /** Rejects the socket, and sends the reason in the protocol that the other side speaks. */
-  #refuse(socket: Socket, protocol: Protocol, reason: string): void {
-    this.#refusals.note(remoteOf(socket), new StoreError(INSECURE, { message: reason }), "this side");
+  #reject(socket: Socket, protocol: Protocol, reason: string): void {
+    this.#rejections.record(remoteOf(socket), new StoreError(TLS_FAILED, { message: reason }), "this side");
     if (protocol === "http2") this.#serveHttp2(socket, reason);
-    else refuse(socket, "400 Bad Request", `${reason}\n`, `${REFUSAL}: ${INSECURE}\r\n${REASON}: ${reason}\r\n`);
+    else
+      rejectSocket(
+        socket,
+        "400 Bad Request",
+        `${reason}\n`,
+        `${REJECTION_HEADER}: ${TLS_FAILED}\r\n${REASON_HEADER}: ${reason}\r\n`,
+      );
   }
 
-  #serveHttp2(socket: Socket, refusal?: string): void {
+  #serveHttp2(socket: Socket, rejection?: string): void {
     const account = this.#accounts.get(socket);
     if (account === undefined || this.#options.http2 === false) {
       const message = "HTTP/2 is not served on this port";
-      this.#refusals.note(remoteOf(socket), new StoreError("INVALID_REQUEST", { message }), "this side");
+      this.#rejections.record(remoteOf(socket), new StoreError("INVALID_REQUEST", { message }), "this side");
       socket.destroy();
       return;
     }
@@ -702,18 +710,18 @@ class WebSocketListener implements Listener {
       this.#backlogBytes,
       account,
       (exchange) => {
-        if (refusal !== undefined) {
-          answerRefused(exchange, refusal);
+        if (rejection !== undefined) {
+          sendRejection(exchange, rejection);
           connection.close();
-        } else if (this.#serve(exchange)) this.#deleteStranger(socket);
+        } else if (this.#serve(exchange)) this.#deleteUntrusted(socket);
       },
       (work) => this.#guarded(socket, work),
     );
     this.#sockets.set(socket, connection);
-    if (refusal !== undefined) {
-      connection.refuseSoon(`${INSECURE}: ${refusal}`);
-      this.#refusedThrottle.add(socket, hostOf(remoteOf(socket)));
-    } else if (this.#surplus.has(socket)) connection.refuse(`${NO_ROOM}: no room for another connection`);
+    if (rejection !== undefined) {
+      connection.rejectSoon(`${TLS_FAILED}: ${rejection}`);
+      this.#rejectedThrottle.add(socket, hostOf(remoteOf(socket)));
+    } else if (this.#surplus.has(socket)) connection.reject(`${TOO_MANY_CONNECTIONS}: no room for another connection`);
     else if (this.#closed !== undefined) connection.close();
   }
 
@@ -721,30 +729,35 @@ class WebSocketListener implements Listener {
     // A connection may offer an upgrade with each request, and must not accumulate a listener for each.
     socket.off("error", ignore).on("error", ignore);
     // Node.js has given up the socket, but would still write the earlier responses to it. They must not meet a new owner.
-    if (this.#answering.has(socket)) {
+    if (this.#http1Exchanges.has(socket)) {
       socket.destroy();
       return;
     }
-    if (!asksForWebSocket(request)) {
-      this.#answerPlainly(request, socket, head);
+    if (!isWebSocketUpgrade(request)) {
+      this.#declineUpgrade(request, socket, head);
       return;
     }
     // Only allowed pages may connect. Browsers always send the page's origin. In version 8 of the protocol, the header
     // has another name.
     const origin = request.headers.origin ?? request.headers["sec-websocket-origin"];
-    const verdict = this.#judgePage(request.url ?? "", origin?.toString(), request.headers.host);
+    const verdict = this.#checkUiRequest(request.url ?? "", origin?.toString(), request.headers.host);
     const isForeign = origin !== undefined && ![origin].flat().every((each) => this.#isAllowed(each));
     if (verdict === undefined ? isForeign : verdict !== true) {
-      this.#noteForeign(remoteOf(request.socket), `the origin ${origin}`);
-      refuse(socket, "403 Forbidden", "this origin is not allowed\n", `${REFUSAL}: ${FOREIGN}\r\n`);
+      this.#logForbidden(remoteOf(request.socket), `the origin ${origin}`);
+      rejectSocket(
+        socket,
+        "403 Forbidden",
+        "this origin is not allowed\n",
+        `${REJECTION_HEADER}: ${FORBIDDEN_ORIGIN}\r\n`,
+      );
       return;
     }
     if (this.#surplus.has(socket)) {
-      refuseFull(socket);
+      rejectAtCapacity(socket);
       return;
     }
     if (this.#closed !== undefined) {
-      refuse(socket, "503 Service Unavailable", "closing\n");
+      rejectSocket(socket, "503 Service Unavailable", "closing\n");
       return;
     }
     this.#upgrader.handleUpgrade(request, socket, head, (webSocket) => {
@@ -757,7 +770,7 @@ class WebSocketListener implements Listener {
         this.#accounts.get(socket),
       );
       this.#sockets.set(socket, connection);
-      this.#bound(connection, socket);
+      this.#limitUntrustedBytes(connection, socket);
       try {
         this.#options.onConnection(connection);
       } catch (error) {
@@ -767,7 +780,7 @@ class WebSocketListener implements Listener {
   }
 
   /** Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1. */
-  #answerPlainly({ method, url, rawHeaders }: IncomingMessage, socket: Duplex, head: Buffer): void {
+  #declineUpgrade({ method, url, rawHeaders }: IncomingMessage, socket: Duplex, head: Buffer): void {
     let text = `${method} ${url} HTTP/1.1\r\n`;
     for (let i = 0; i < rawHeaders.length; i += 2) {
       if (!/^(upgrade|connection|http2-settings)$/i.test(rawHeaders[i]!))
@@ -778,7 +791,7 @@ class WebSocketListener implements Listener {
   }
 
   /** Limits the bytes that an untrusted client may send. The library itself would buffer a whole frame. */
-  #bound(connection: WebSocketConnection, socket: Duplex): void {
+  #limitUntrustedBytes(connection: WebSocketConnection, socket: Duplex): void {
     const { untrustedBytes = Number.POSITIVE_INFINITY } = this.#options;
     let received = 0;
     const count = (chunk: Buffer): void => {
@@ -787,33 +800,33 @@ class WebSocketListener implements Listener {
     };
     socket.on("data", count);
     connection.trust = () => {
-      this.#deleteStranger(socket);
+      this.#deleteUntrusted(socket);
       socket.off("data", count);
     };
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse, rejection?: HttpAnswer): void {
+  #handleHttp1(request: IncomingMessage, response: ServerResponse, rejection?: HttpResponse): void {
     const { socket } = request;
     const account = this.#accounts.get(socket);
-    const exchanges = this.#answering.get(socket) ?? new Set();
+    const exchanges = this.#http1Exchanges.get(socket) ?? new Set();
     if (account === undefined || socket.destroyed || exchanges.size >= PIPELINED_MAX) {
       socket.destroy();
       return;
     }
     const exchange = new Http1Exchange(request, response, account, remoteOf(socket), certificateNameOf(socket));
-    this.#answering.set(socket, exchanges.add(exchange));
+    this.#http1Exchanges.set(socket, exchanges.add(exchange));
     // Until its request has arrived completely, the caller counts as untrusted. On a port that serves no requests, it
     // stays untrusted.
-    if (this.#options.onRequest !== undefined) request.once("end", () => this.#deleteStranger(socket));
+    if (this.#options.onRequest !== undefined) request.once("end", () => this.#deleteUntrusted(socket));
     response.once("close", () => {
       exchanges.delete(exchange);
-      if (exchanges.size === 0) this.#answering.delete(socket);
+      if (exchanges.size === 0) this.#http1Exchanges.delete(socket);
       if (this.#closed !== undefined) socket.destroy();
-      else if (this.#sockets.has(socket)) this.#addStranger(socket);
+      else if (this.#sockets.has(socket)) this.#addUntrusted(socket);
     });
     if (request.httpVersion === "1.1" && request.headers.host === undefined) {
-      sendAnswer(exchange, textAnswer(400, "the Host header is missing\n"));
-    } else if (rejection !== undefined) sendAnswer(exchange, rejection);
+      sendResponse(exchange, textResponse(400, "the Host header is missing\n"));
+    } else if (rejection !== undefined) sendResponse(exchange, rejection);
     else this.#serve(exchange);
   }
 
@@ -822,18 +835,18 @@ class WebSocketListener implements Listener {
     const { remote, headers } = exchange.request;
     const { origin, host } = headers;
     const { onRequest } = this.#options;
-    const verdict = this.#judgePage(exchange.request.path, origin, host);
+    const verdict = this.#checkUiRequest(exchange.request.path, origin, host);
     if (typeof verdict === "string") {
-      this.#noteForeign(remote, `the page for ${host}`);
-      sendAnswer(exchange, textAnswer(403, `${verdict}\n`));
+      this.#logForbidden(remote, `the page for ${host}`);
+      sendResponse(exchange, textResponse(403, `${verdict}\n`));
     } else if (verdict === undefined && origin !== undefined && !this.#isAllowed(origin)) {
-      this.#noteForeign(remote, `the origin ${origin}`);
-      sendAnswer(exchange, textAnswer(403, "this origin is not allowed\n"));
-    } else if (verdict === undefined && !this.#isOurName(exchange.request)) {
-      this.#noteForeign(remote, `the host name ${host}`);
-      sendAnswer(exchange, textAnswer(403, `this host name is not allowed: ${ADVERTISE}\n`));
+      this.#logForbidden(remote, `the origin ${origin}`);
+      sendResponse(exchange, textResponse(403, "this origin is not allowed\n"));
+    } else if (verdict === undefined && !this.#isAllowedHost(exchange.request)) {
+      this.#logForbidden(remote, `the host name ${host}`);
+      sendResponse(exchange, textResponse(403, `this host name is not allowed: ${ADVERTISE}\n`));
     } else if (onRequest === undefined) {
-      sendAnswer(exchange, textAnswer(404, "not found\n"));
+      sendResponse(exchange, textResponse(404, "not found\n"));
     } else {
       try {
         onRequest(exchange);
@@ -845,17 +858,17 @@ class WebSocketListener implements Listener {
     return false;
   }
 
-  #judgePage(path: string, origin: string | undefined, host: string | undefined): string | true | undefined {
-    return this.#options.judgePage?.({ path, origin, host, secure: this.#address.secure });
+  #checkUiRequest(path: string, origin: string | undefined, host: string | undefined): string | true | undefined {
+    return this.#options.checkUiRequest?.({ path, origin, host, secure: this.#address.secure });
   }
 
   #isAllowed(origin: string): boolean {
     return this.#options.allowedOrigins.includes(origin);
   }
 
-  #noteForeign(remote: string, what: string): void {
+  #logForbidden(remote: string, what: string): void {
     const message = `${what.slice(0, 100)} is not allowed`;
-    this.#refusals.note(remote, new StoreError(FOREIGN, { message }), "this side");
+    this.#rejections.record(remote, new StoreError(FORBIDDEN_ORIGIN, { message }), "this side");
   }
 
   /**
@@ -865,15 +878,15 @@ class WebSocketListener implements Listener {
    * Other requests need no such check. With a write, the browser sends the page's `Origin`. Under TLS, the browser
    * rejects the member's certificate, because it does not name the page's host. Browsers use HTTP/2 only with TLS.
    */
-  #isOurName({ version, method, path, headers }: HttpExchange["request"]): boolean {
+  #isAllowedHost({ version, method, path, headers }: HttpExchange["request"]): boolean {
     const isRead = method === "GET" || method === "HEAD";
-    if (this.#address.secure || version !== "1.1" || !isRead || HARMLESS.test(path)) return true;
+    if (this.#address.secure || version !== "1.1" || !isRead || PROBE_PATHS.test(path)) return true;
     return headers.host === undefined || this.#options.isOurHost?.(headers.host) !== false;
   }
 }
 
 /** Returns false for a request with a body, because Node.js 26 then passes on another stream than the socket. */
-function asksForWebSocket({ headers }: IncomingMessage): boolean {
+function isWebSocketUpgrade({ headers }: IncomingMessage): boolean {
   const hasBody = headers["transfer-encoding"] !== undefined || Number(headers["content-length"] ?? 0) !== 0;
   return headers.upgrade?.toLowerCase() === "websocket" && !hasBody;
 }
@@ -881,22 +894,22 @@ function asksForWebSocket({ headers }: IncomingMessage): boolean {
 type Protocol = "http1" | "http2" | "tls";
 
 /** Detects the protocol from the first bytes, and puts them back. */
-function firstBytes(socket: Socket, onKnown: (protocol: Protocol) => void): void {
+function sniffProtocol(socket: Socket, onKnown: (protocol: Protocol) => void): void {
   let head: Buffer = Buffer.alloc(0);
   const end = (): void => void socket.destroy();
-  const look = (): void => {
+  const sniff = (): void => {
     const chunk: Buffer | null = socket.read();
     if (chunk === null) return;
     head = Buffer.concat([head, chunk]);
     const start = head.toString("latin1", 0, HTTP2_START.length);
     if (start.length < HTTP2_START.length && HTTP2_START.startsWith(start)) return;
-    socket.off("readable", look).off("end", end).setTimeout(0, end);
+    socket.off("readable", sniff).off("end", end).setTimeout(0, end);
     socket.unshift(head);
     onKnown(head[0] === TLS_START ? "tls" : start === HTTP2_START ? "http2" : "http1");
   };
   // Node.js leaves a socket open if its TLS fails after the handshake.
   socket.on("error", end);
-  socket.on("readable", look).on("end", end).setTimeout(REQUEST_MS, end);
+  socket.on("readable", sniff).on("end", end).setTimeout(REQUEST_MS, end);
 }
 
 function remoteOf({ remoteAddress = "", remotePort = 0 }: Socket): string {
@@ -952,27 +965,32 @@ function codeOf(error: unknown): string | undefined {
 }
 
 /** A gRPC client shows the reason only if it is in the `grpc-message` header. */
-function answerRefused(exchange: HttpExchange, reason: string): void {
+function sendRejection(exchange: HttpExchange, reason: string): void {
   if (exchange.request.headers["content-type"]?.startsWith("application/grpc") === true) {
-    const status = { "grpc-status": UNAUTHENTICATED, "grpc-message": `${FAILURES[INSECURE].message}: ${reason}` };
+    const status = { "grpc-status": UNAUTHENTICATED, "grpc-message": `${ERRORS[TLS_FAILED].message}: ${reason}` };
     exchange.respond(200, { "content-type": "application/grpc", ...status });
     exchange.end();
-  } else sendAnswer(exchange, textAnswer(400, `${reason}\n`));
+  } else sendResponse(exchange, textResponse(400, `${reason}\n`));
 }
 
 /** Whether a server is there but does not speak HTTP/1.1. With TLS, such a server just closes the connection. */
-export function speaksOtherwise(error: unknown): boolean {
+export function isNotHttp1(error: unknown): boolean {
   const { code } = (error ?? {}) as { readonly code?: unknown };
   return code === "ECONNRESET" || String(code).startsWith("HPE_");
 }
 
-function refuse(socket: Duplex, status: string, body: string, header = ""): void {
+function rejectSocket(socket: Duplex, status: string, body: string, header = ""): void {
   const head = `HTTP/1.1 ${status}\r\n${header}Connection: close\r\nContent-Type: ${TEXT}\r\nContent-Length: ${body.length}\r\n\r\n`;
   socket.end(head + body, () => socket.destroy());
 }
 
-function refuseFull(socket: Duplex): void {
-  refuse(socket, "503 Service Unavailable", "no room for another connection\n", `${REFUSAL}: ${NO_ROOM}\r\n`);
+function rejectAtCapacity(socket: Duplex): void {
+  rejectSocket(
+    socket,
+    "503 Service Unavailable",
+    "no room for another connection\n",
+    `${REJECTION_HEADER}: ${TOO_MANY_CONNECTIONS}\r\n`,
+  );
 }
 
 function listenError(url: string, error: unknown): StoreError {

@@ -7,7 +7,7 @@
  * meant stand in docs/reference/etcd-compatibility.md, those between versions of etcd in normalisers.ts.
  */
 import { expect, test } from "vitest";
-import { FAILURES } from "../../../src/base/errors.ts";
+import { ERRORS } from "../../../src/base/errors.ts";
 import { testSeed } from "../../support/seed.ts";
 import { compareStores } from "./compare.ts";
 import { QuorateBehind } from "./doors.ts";
@@ -55,7 +55,7 @@ const KINDS = [
   ...["mvcc: watcher range is empty", "mvcc: duplicate watch ID provided on the WatchStream"].map(
     (reason) => `watch create: ${reason}`,
   ),
-  `watch create: ${FAILURES.COMPACTED.message}`,
+  `watch create: ${ERRORS.COMPACTED.message}`,
 ];
 
 for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (through ?? name) === name)) {
@@ -102,7 +102,7 @@ for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (t
       // Only a long run has met them all.
       if (operations < 20_000) return;
       expect([...answers.keys()]).toEqual(
-        expect.arrayContaining([...KINDS, ...REFUSALS.map((code) => FAILURES[code].message)]),
+        expect.arrayContaining([...KINDS, ...REFUSALS.map((code) => ERRORS[code].message)]),
       );
     },
     // The bound only ends a hang; a failing program takes a new etcd for each step of its shrinking.

@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, memberId, revision, term } from "../../../src/base/ids.ts";
-import { ObjectEnds } from "../../../src/protocol/etcd/json.ts";
+import { JsonObjectSplitter } from "../../../src/protocol/etcd/json.ts";
 import type { Codec } from "../../../src/protocol/etcd/message.ts";
 import { CALLS, KEEP_ALIVE, type Method, WATCH } from "../../../src/protocol/etcd/messages.ts";
 import { LENGTH, ProtobufWriter, tagOf } from "../../../src/protocol/etcd/protobuf.ts";
@@ -276,7 +276,7 @@ describe("JSON", () => {
   test("comes in parts", () => {
     const stream = utf8.encode(String.raw`{"a":"}\"}"} {"b":[{}]}{"c"`);
     for (let cut = 0; cut <= stream.length; cut++) {
-      const ends = new ObjectEnds();
+      const ends = new JsonObjectSplitter();
       const found: number[] = [];
       for (const [part, offset] of [
         [stream.subarray(0, cut), 0],

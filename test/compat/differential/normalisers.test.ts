@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { type ErrorCode, FAILURES } from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import { NO_NEWS } from "../../support/service.ts";
@@ -56,7 +56,7 @@ describe("order of a transaction's checks", () => {
   });
   const range = (more: Partial<RangeRequest>): RangeRequest => ({ kind: "range", key: bytes("k"), ...more });
   const txn = (...success: RequestOp[]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
-  const refused = (code: ErrorCode): Answer => ({ kind: "refused", code: 3, message: FAILURES[code].message });
+  const refused = (code: ErrorCode): Answer => ({ kind: "refused", code: 3, message: ERRORS[code].message });
   const old = range({ revision: 1 });
   const leased = put({ lease: leaseId(1n) });
   const keeping = put({ ignoreValue: true });
@@ -145,7 +145,7 @@ describe("watch from below zero", () => {
   const canceled = message({ watchId: 4, canceled: true, compactRevision: 5 });
   const refused = message({
     ...{ revision: 9, watchId: -1, created: true, canceled: true },
-    cancelReason: FAILURES.COMPACTED.message,
+    cancelReason: ERRORS.COMPACTED.message,
   });
 
   test("shows in 3.4", () => {
@@ -305,8 +305,8 @@ test("a short lease that ended by itself: of those alone that are granted for no
   const { normalise } = named("a short lease that ended by itself");
   const revoke = (id: bigint): Step => ({ kind: "leaseRevoke", id: leaseId(id) });
   const revoked = granted({ kind: "leaseRevoke" });
-  const gone: Answer = { kind: "refused", code: 5, message: FAILURES.LEASE_NOT_FOUND.message };
-  const other: Answer = { kind: "refused", code: 3, message: FAILURES.LEASE_EXISTS.message };
+  const gone: Answer = { kind: "refused", code: 5, message: ERRORS.LEASE_NOT_FOUND.message };
+  const other: Answer = { kind: "refused", code: 3, message: ERRORS.LEASE_EXISTS.message };
   expect(normalise(revoke(101n), gone, revoked)).toBe(revoked);
   expect(normalise(revoke(102n), revoked, gone)).toBe(gone);
   expect(normalise(revoke(1n), revoked, gone)).toBe(revoked);

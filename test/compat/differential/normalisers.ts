@@ -9,7 +9,7 @@
  * the command line, `/health`, and a call that 3.4 does not have.
  */
 import { isDeepStrictEqual } from "node:util";
-import { FAILURES } from "../../../src/base/errors.ts";
+import { ERRORS } from "../../../src/base/errors.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Answer, EventAnswer, OpAnswer, Refusal, Step, Watcher, WatchMessage } from "./answer.ts";
 
@@ -112,7 +112,7 @@ export const NORMALISERS: readonly Normaliser[] = [
         canceled!.compactRevision !== 0;
       const [refused] = quorate.messages;
       if (!isOld || refused?.revision !== created!.revision) return etcd;
-      const message = { ...created!, watchId: -1, canceled: true, cancelReason: FAILURES.COMPACTED.message };
+      const message = { ...created!, watchId: -1, canceled: true, cancelReason: ERRORS.COMPACTED.message };
       return { kind: "told", messages: [message] };
     },
   },
@@ -277,8 +277,8 @@ function isBefore(version: string, ...other: readonly number[]): boolean {
   return i >= 0 && (parts[i] ?? 0) < other[i]!;
 }
 
-function is({ message }: Refusal, code: keyof typeof FAILURES): boolean {
-  return message === FAILURES[code].message;
+function is({ message }: Refusal, code: keyof typeof ERRORS): boolean {
+  return message === ERRORS[code].message;
 }
 
 const isPutRefusal = (refusal: Refusal): boolean => is(refusal, "KEY_NOT_FOUND") || is(refusal, "LEASE_NOT_FOUND");

@@ -1,7 +1,7 @@
 /** The conformance suite h2spec on the listener of the client port. Without Go, or without its registry, it is skipped by name. */
 import { execFile } from "node:child_process";
 import { expect, onTestFinished, test } from "vitest";
-import { sendAnswer, textAnswer } from "../../../src/transport/http-exchange.ts";
+import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { buildH2spec, hasTool, Unreachable } from "../../support/etcd-programs.ts";
 
@@ -23,7 +23,7 @@ test.skipIf(!isRequired && !hasTool({ tool: "go" }))(
       // Several cases need a stream that stays open until its request has ended, as that of a gRPC call does.
       onRequest(exchange) {
         exchange.onData = ({ length }) => exchange.consumed(length);
-        exchange.onEnd = () => sendAnswer(exchange, textAnswer(200, "a response\n"));
+        exchange.onEnd = () => sendResponse(exchange, textResponse(200, "a response\n"));
       },
     });
     onTestFinished(() => listener.close());

@@ -1,6 +1,6 @@
 /** When a change was made. The members remember which revision they had at which time. */
 import { afterEach, expect, test, vi } from "vitest";
-import { joined, revisionAt, timeOf } from "../../../src/ui/revision-times.ts";
+import { appendSamples, revisionAt, timeOf } from "../../../src/ui/revision-times.ts";
 
 afterEach(() => void vi.useRealTimers());
 const at = (hours: number, minutes: number, seconds = 0) => new Date(2026, 4, 7, hours, minutes, seconds).getTime();
@@ -38,6 +38,6 @@ test("a time leads to what the store had then", () => {
 
 test("while nothing changes, only the first and the last moment are kept", () => {
   const quiet = Array.from({ length: 9 }, (_, i) => ({ time: at(16, i), revision: 50 }));
-  expect(joined(MOMENTS, quiet)).toEqual([...MOMENTS, quiet[0], quiet[8]]);
-  expect(joined(MOMENTS, [{ time: at(15, 0), revision: 1 }])).toEqual(MOMENTS);
+  expect(appendSamples(MOMENTS, quiet)).toEqual([...MOMENTS, quiet[0], quiet[8]]);
+  expect(appendSamples(MOMENTS, [{ time: at(15, 0), revision: 1 }])).toEqual(MOMENTS);
 });

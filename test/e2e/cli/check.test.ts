@@ -1,6 +1,6 @@
 /** `check perf`: how figures are judged, and a short run against a real member. */
 import { describe, expect, test } from "vitest";
-import { Latencies, LOADS, Rate, verdict } from "../../../src/cli/check-perf.ts";
+import { Latencies, LOADS, RateLimiter, verdict } from "../../../src/cli/check-perf.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 
 function figures(latencies: readonly number[], seconds: number, errors: readonly (readonly [string, number])[] = []) {
@@ -65,13 +65,13 @@ describe("the rate of writes", () => {
     const clock = { now: 0 };
     let given = 0;
     let ended = 0;
-    const rate = new Rate(
+    const rate = new RateLimiter(
       load,
       () => clock.now,
       (now) => now < 10_000,
     );
     const ask = (): void => {
-      void rate.turn().then((goesOn) => {
+      void rate.acquire().then((goesOn) => {
         if (goesOn) given += 1;
         else ended += 1;
       });

@@ -3,8 +3,8 @@ import { join, resolve } from "node:path";
 import { describe, expect, test, vi } from "vitest";
 import { clusterConfigJsonSchema, SCHEMA_FILE } from "../../../scripts/generate-schema.ts";
 import {
+  advertisedMembers,
   type ClusterConfig,
-  membersReached,
   memberUrls,
   parseClusterConfig,
   readClusterConfig,
@@ -55,7 +55,7 @@ describe("where a member is reached", () => {
 
   test("is what the others and their clients are told", () => {
     const reached = { advertiseClientUrl: "wss://example.org/n1", advertisePeerUrl: "ws://n1.example.org:7401" };
-    expect(membersReached(file({ ...reached, peerUrl: "ws://0.0.0.0:7401" })().members)[0]).toEqual({
+    expect(advertisedMembers(file({ ...reached, peerUrl: "ws://0.0.0.0:7401" })().members)[0]).toEqual({
       name: "n1",
       clientUrl: reached.advertiseClientUrl,
       peerUrl: reached.advertisePeerUrl,

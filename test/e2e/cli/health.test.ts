@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Client, Node } from "../../../src/index.ts";
-import { typedAnywhere } from "../../../src/platform/node/own-command.ts";
+import { runnableAnywhere } from "../../../src/platform/node/own-command.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { quorate, temporaryDir } from "../../support/cli.ts";
 
@@ -63,7 +63,7 @@ describe("quorate doctor", () => {
         "warning: n3 does not answer\n" +
         "  Start the member. If its data is lost, replace it. If nobody needs it, remove it.\n" +
         // The members run within this program, and nobody knows how it was started.
-        `  ${typedAnywhere("quorate status")}\n`,
+        `  ${runnableAnywhere("quorate status")}\n`,
     });
     const { stdout: json } = await quorate(["doctor", "-w", "json"], { env });
     expect(JSON.parse(json)).toMatchObject({

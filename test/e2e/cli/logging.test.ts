@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { createLogger, readable } from "../../../src/cli/logging.ts";
+import { createLogger, prettyLine } from "../../../src/cli/logging.ts";
 
 afterEach(() => void vi.restoreAllMocks());
 
@@ -27,14 +27,14 @@ test("ids, which are bigints, can be logged", () => {
 
 test("readable on a terminal", () => {
   const line = JSON.stringify({ level: "warn", time: 0, name: "n1", peer: "n2", tries: 3, msg: "behind" });
-  expect(readable(line, false)).toBe("00:00:00.000 WARN  n1 behind peer=n2 tries=3\n");
+  expect(prettyLine(line, false)).toBe("00:00:00.000 WARN  n1 behind peer=n2 tries=3\n");
 });
 
 test("a finding is a sentence with its advice", () => {
   const finding = { level: "warn", time: 0, name: "n1", finding: "MemberDown", msg: "n3 does not answer" };
   const advice = { action: "Start the member.", command: "quorate status" };
   const lines = [finding, { ...finding, ...advice }, { ...finding, ...advice, on: "n3" }];
-  expect(lines.map((line) => readable(JSON.stringify(line), false).slice(22))).toEqual([
+  expect(lines.map((line) => prettyLine(JSON.stringify(line), false).slice(22))).toEqual([
     "n3 does not answer\n",
     "n3 does not answer. Start the member. Run: quorate status\n",
     "n3 does not answer. Start the member. On n3, run: quorate status\n",

@@ -111,7 +111,7 @@ test("connections that are cut and leaders that lose their answers leave no diff
   const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
   const copied = deferred<void>();
   const mirroring = mirror(await unsteady(one), await unsteady(two), {
-    ...{ ...options, replace: true, onTrouble() {} },
+    ...{ ...options, replace: true, onRetry() {} },
     onCopied: () => copied.resolve(),
   });
   await Promise.race([copied.promise, mirroring]);
@@ -140,7 +140,7 @@ test("mirror copies the longest values, and many at once to a member that takes 
   const over = new AbortController();
   const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
   const copied = deferred<number>();
-  const mirroring = mirror(from, to, { ...options, replace: false, onTrouble() {}, onCopied: copied.resolve });
+  const mirroring = mirror(from, to, { ...options, replace: false, onRetry() {}, onCopied: copied.resolve });
   expect(await Promise.race([copied.promise, mirroring])).toBe(20);
   await from.put("key/0", "y".repeat(longest - 4));
   const copies = to.watch("kk", { prefix: true });

@@ -4,14 +4,14 @@ import { clusterId, leaseId, memberId, NO_LEASE, revision, term } from "../../..
 import { CommandError } from "../../../src/cli/exit.ts";
 import { FORMATS, type Format } from "../../../src/cli/formats.ts";
 import {
-  formatFindings,
   formatHashes,
   formatHealth,
+  formatHealthIssues,
   formatResponse,
   formatStatuses,
   type ResponseOptions,
 } from "../../../src/cli/output.ts";
-import type { Finding } from "../../../src/health/checks.ts";
+import type { HealthIssue } from "../../../src/health/checks.ts";
 import type { MemberStats, Stats } from "../../../src/health/stats.ts";
 import type { KeyValue, Member, ResponseHeader } from "../../../src/protocol/key-value.ts";
 import type { AlarmResult, Result, StatusResult } from "../../../src/protocol/responses.ts";
@@ -261,10 +261,10 @@ describe("endpoint", () => {
   };
   const { leader: _, ...leaderless } = status;
   const rows = [
-    { endpoint: "127.0.0.1:7400", answer: { header, ...status } },
+    { endpoint: "127.0.0.1:7400", response: { header, ...status } },
     {
       endpoint: "127.0.0.1:7402",
-      answer: {
+      response: {
         header: { ...header, memberId: memberId(0xa1n) },
         ...leaderless,
         dbSize: 5,
@@ -313,14 +313,14 @@ describe("endpoint", () => {
     [82_854_982, "83 MB"],
     [1_000_000_000, "1.0 GB"],
   ])("%d bytes are shown as %s", (dbSize, text) => {
-    const row = { endpoint: "e", answer: { header, ...status, dbSize, dbSizeInUse: dbSize } };
+    const row = { endpoint: "e", response: { header, ...status, dbSize, dbSizeInUse: dbSize } };
     expect(formatStatuses([row], as("simple")).split(", ")[4]).toBe(text);
   });
 
   const hashes = [
     {
       endpoint: "127.0.0.1:7400",
-      answer: {
+      response: {
         header,
         kind: "hashKv",
         revision: revision(7),
@@ -470,16 +470,16 @@ describe("lease", () => {
 });
 
 describe("doctor", () => {
-  const slow = (member: string): Finding => ({
+  const slow = (member: string): HealthIssue => ({
     ...{ id: "SlowDisk", severity: "warning", member, on: member },
     ...{ text: `log writes are slow at ${member}`, action: "Take a faster disk.", command: "ionice" },
   });
-  const full: Finding = {
+  const full: HealthIssue = {
     ...{ id: "Space", severity: "critical", member: "n2", text: "n2 is full", action: "Compact.", command: "compact" },
   };
 
   test("members with the same trouble share the advice", () => {
-    expect(formatFindings([full, slow("n1"), slow("n3")], [], { format: "simple", hex: false })).toBe(
+    expect(formatHealthIssues([full, slow("n1"), slow("n3")], [], { format: "simple", hex: false })).toBe(
       "critical: n2 is full\n  Compact.\n  compact\n" +
         "warning: log writes are slow at n1\nwarning: log writes are slow at n3\n  Take a faster disk.\n  on n1, n3: ionice\n",
     );
@@ -488,12 +488,12 @@ describe("doctor", () => {
   test("a cluster between two leaders is well, and the text names no leader", () => {
     const now = { isLeader: 0, revision: 7 } as Stats;
     const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberStats);
-    const text = formatFindings([], members, { format: "simple", hex: false });
+    const text = formatHealthIssues([], members, { format: "simple", hex: false });
     expect(text).toBe("all is well: 2 members, which elect a leader now, revision 7\n");
   });
 
   test("json: one object for each", () => {
-    const written = formatFindings([full], [], { format: "json", hex: false });
+    const written = formatHealthIssues([full], [], { format: "json", hex: false });
     expect(written).toBe(
       '{"healthy":false,"findings":[{"id":"Space","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
     );

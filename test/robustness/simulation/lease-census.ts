@@ -101,8 +101,8 @@ export class LeaseCensus {
     this.#changes.push(at);
   }
 
-  /** A member was asked at `askedAt` which leases there are, and listed these. */
-  counted(there: ReadonlySet<LeaseId>, askedAt: number, answeredAt: number): void {
+  /** A member was asked at `requestedAt` which leases there are, and listed these. */
+  counted(there: ReadonlySet<LeaseId>, requestedAt: number, answeredAt: number): void {
     this.#counts += 1;
     for (const [id, lease] of this.#leases) {
       if (!there.has(id)) {
@@ -110,17 +110,17 @@ export class LeaseCensus {
         continue;
       }
       if (lease.endedAt !== undefined) {
-        this.#violation ??= `lease ${formatId(id)} was there at ${askedAt.toFixed(1)} ms, though it had ended`;
+        this.#violation ??= `lease ${formatId(id)} was there at ${requestedAt.toFixed(1)} ms, though it had ended`;
         continue;
       }
       const seen = this.#changes.filter((at) => at > lease.renewedAt && at <= answeredAt).length;
-      const overdue = askedAt - lease.latest;
+      const overdue = requestedAt - lease.latest;
       const late = overdue - seen * (lease.ttlMs + this.#electionTimeoutMs);
       this.#mostOverdueMs = Math.max(this.#mostOverdueMs, overdue);
       this.#mostLateMs = Math.max(this.#mostLateMs, late);
       if (late <= this.#slackMs) continue;
       this.#violation ??=
-        `lease ${formatId(id)} of ${lease.ttlMs} ms was there at ${askedAt.toFixed(1)} ms, ` +
+        `lease ${formatId(id)} of ${lease.ttlMs} ms was there at ${requestedAt.toFixed(1)} ms, ` +
         `${overdue.toFixed(1)} ms after its deadline, having seen ${seen} changes of leaders`;
     }
   }

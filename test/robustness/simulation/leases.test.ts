@@ -173,7 +173,7 @@ describe("keep-alive", () => {
         .commit(),
     );
     await story.world.runFor(500);
-    const here = (): number => story.cluster.server(leader)!.measured().replica.machine.revision;
+    const here = (): number => story.cluster.server(leader)!.metricSources().replica.machine.revision;
 
     busy = leader;
     const { revision } = await story.settle(follower.delete("many/", { prefix: true }));

@@ -6,7 +6,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Server } from "../../../src/server/server.ts";
 import { Story } from "../../support/story.ts";
@@ -24,7 +24,7 @@ async function backup(server: Server, pauseMs: number, story: Story): Promise<vo
 }
 
 const CALLS: Readonly<Record<string, (server: Server, story: Story) => Promise<unknown>>> = {
-  defrag: (server) => server.reclaim(THE_MEMBER),
+  defrag: (server) => server.reclaim(SYSTEM_USER),
   backup: (server, story) => backup(server, 0, story),
   "slow backup": (server, story) => backup(server, 200, story),
   hashKv: (server) => ask(server, { kind: "hashKv" }),
@@ -117,7 +117,7 @@ test.each([1, 2])("while the member installs a snapshot (seed %i)", async (seed)
   const story = await new Maintenance(seed).ready();
   const name = await story.leaveBehind();
   const server = await story.started(name);
-  await story.cross(name, () => server.measured().status.snapshotsInstalled > 0);
+  await story.cross(name, () => server.metricSources().status.snapshotsInstalled > 0);
   // The first calls came before the member knew its leader.
   story.errors.delete("LEADER_CHANGED");
   expect([...story.errors]).toEqual(["UNAVAILABLE"]);
@@ -127,7 +127,7 @@ test.each([1, 2])("while the member installs a snapshot (seed %i)", async (seed)
 test("while the member sends a snapshot", async () => {
   const story = await new Maintenance(3).ready();
   const follower = await story.started(await story.leaveBehind());
-  await story.cross(story.cluster.leader!, () => follower.measured().status.snapshotsInstalled > 0);
+  await story.cross(story.cluster.leader!, () => follower.metricSources().status.snapshotsInstalled > 0);
   expect([...story.errors]).toEqual([]);
 });
 

@@ -75,14 +75,14 @@ export class ManyLeases {
 
   async #renew(): Promise<void> {
     const { random } = this.#o;
-    const underWay = new Set<Promise<void>>();
+    const inFlight = new Set<Promise<void>>();
     while (this.#isRenewing) {
       const id = this.#renewable[randomInt(random, 0, this.#renewable.length - 1)]!;
-      const renewal = this.#renewOne(id).finally(() => underWay.delete(renewal));
-      underWay.add(renewal);
+      const renewal = this.#renewOne(id).finally(() => inFlight.delete(renewal));
+      inFlight.add(renewal);
       await sleep(this.#o.clock, RENEW_EVERY_MS);
     }
-    await Promise.all(underWay);
+    await Promise.all(inFlight);
   }
 
   async #renewOne(id: LeaseId): Promise<void> {
@@ -114,10 +114,10 @@ export class ManyLeases {
   /** The list is a member's own, so it is brought up to date first. Tells how many keys there are. */
   async #countOn(member: Client, timeoutMs: number): Promise<number> {
     const { clock, census } = this.#o;
-    const askedAt = clock.now();
+    const requestedAt = clock.now();
     const { count } = await member.get(PREFIX, { prefix: true, countOnly: true, timeoutMs });
     const { leases } = await member.lease.list({ timeoutMs });
-    census.counted(new Set(leases), askedAt, clock.now());
+    census.counted(new Set(leases), requestedAt, clock.now());
     return count;
   }
 }

@@ -1,8 +1,8 @@
 /** Disks go back to an earlier moment, as if somebody put back the snapshots of virtual machines. */
 import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { findings } from "../../../src/health/checks.ts";
-import { named } from "../../../src/health/stats.ts";
+import { checkHealth } from "../../../src/health/checks.ts";
+import { decodeMemberStats } from "../../../src/health/stats.ts";
 import { Story } from "../../support/story.ts";
 
 class OldDisks extends Story {
@@ -17,7 +17,7 @@ class OldDisks extends Story {
 
   /** Writes, and then puts the disks of these members back. They are down afterwards. */
   async goBack(names: readonly string[]): Promise<void> {
-    const back = names.map((name) => this.world.host(name).disk.remember());
+    const back = names.map((name) => this.world.host(name).disk.checkpoint());
     await this.put("new");
     for (const name of names) this.cluster.kill(name, "power loss");
     for (const putBack of back) putBack();
@@ -47,10 +47,10 @@ test("a member of another cluster with the same settings does not take part", as
   // The test cluster and the production cluster were started with the same configuration.
   const story = new OldDisks(203);
   const { cluster, world } = story;
-  const empty = cluster.names.map((name) => world.host(name).disk.remember());
+  const empty = cluster.names.map((name) => world.host(name).disk.checkpoint());
   await story.ready();
   for (let i = 0; i < 3; i++) await story.put("test");
-  const ofTest = world.host("n3").disk.remember();
+  const ofTest = world.host("n3").disk.checkpoint();
   for (const name of cluster.names) cluster.kill(name, "power loss");
   for (const clear of empty) clear();
   for (const name of cluster.names) cluster.start(name);
@@ -108,7 +108,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
   const stays = story.followers[0]!;
   const others = cluster.names.filter((name) => name !== stays);
   for (const name of cluster.names) cluster.kill(name, "process");
-  const back = others.map((name) => world.host(name).disk.remember());
+  const back = others.map((name) => world.host(name).disk.checkpoint());
   const begin = async (names: readonly string[], value: string): Promise<void> => {
     for (const name of names) cluster.start(name);
     expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
@@ -125,7 +125,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
   const { result } = await story.settle(
     cluster.server(cluster.leader!)!.handle({ kind: "stats" }, { timeoutMs: 5_000 }),
   );
-  const found = result.kind === "stats" ? findings(named(result)) : [];
+  const found = result.kind === "stats" ? checkHealth(decodeMemberStats(result)) : [];
   expect(found).toMatchObject([{ id: "Differs", member: stays, command: `quorate member replace ${stays}` }]);
   expect(await world.until(() => cluster.failures.length > 0, 70_000)).toBe(true);
   const differs = new RegExp(`^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* other data than most members`);

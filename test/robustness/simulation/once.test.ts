@@ -42,7 +42,7 @@ class Once extends Story {
   async values(): Promise<string[]> {
     const server = this.cluster.server(await this.leader())!;
     const values: string[] = [];
-    for (let revision = 2; revision <= server.measured().replica.machine.revision; revision++) {
+    for (let revision = 2; revision <= server.metricSources().replica.machine.revision; revision++) {
       const range = { kind: "range", key: encodeUtf8("a"), revision, minModRevision: revision } as const;
       const { result } = await this.settle(server.handle(range, { timeoutMs: 5_000 }));
       if (result.kind === "range") values.push(...result.kvs.map(({ value }) => decodeUtf8(value)));
@@ -52,7 +52,7 @@ class Once extends Story {
 
   hits(): number {
     return this.cluster.names.reduce(
-      (sum, name) => sum + (this.cluster.server(name)?.measured().counts.clientSessions.hits ?? 0),
+      (sum, name) => sum + (this.cluster.server(name)?.metricSources().counts.clientSessions.hits ?? 0),
       0,
     );
   }
@@ -134,7 +134,7 @@ describe("one write at several members", () => {
     await world.runFor(500);
     cluster.start(late);
     expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
-    expect(cluster.server(late)!.measured().status.snapshotsInstalled).toBe(1);
+    expect(cluster.server(late)!.metricSources().status.snapshotsInstalled).toBe(1);
     const target = cluster.server(late)!.id;
     await story.settle(cluster.server(leader)!.handle({ kind: "moveLeader", target }, { timeoutMs: 5_000 }));
     for (const name of cluster.names) expect(await story.settle(story.put(name, "1", of(client)))).toBe(told);
@@ -213,7 +213,7 @@ describe("registrations expire", () => {
     const client = await story.client();
     await story.settle(client.put("a", "1"));
     const clients = (): number[] =>
-      cluster.names.map((name) => cluster.server(name)!.measured().counts.clientSessions.clients);
+      cluster.names.map((name) => cluster.server(name)!.metricSources().counts.clientSessions.clients);
     await world.runFor(IDLE_MS - 500);
     expect(clients()).toEqual([1, 1, 1]);
     // Idle for at least so long, at most an eighth more, and a round.
@@ -242,7 +242,7 @@ describe("registrations expire", () => {
     }
     expect(await story.settle(story.put(cluster.leader!, "silent", of(silent)))).toBeGreaterThan(1);
     await world.runFor(2 * IDLE_MS);
-    expect(cluster.server(cluster.leader!)!.measured().counts.clientSessions.clients).toBe(0);
+    expect(cluster.server(cluster.leader!)!.metricSources().counts.clientSessions.clients).toBe(0);
     expect(await story.caught(story.put(cluster.leader!, "late", of(busy, 9, 9)))).toMatchObject({
       code: "CLIENT_EXPIRED",
       outcome: "rejected",
@@ -267,7 +267,7 @@ describe("registrations expire", () => {
     // As long as the client's process is stopped nobody repeats it.
     world.host("client0").pause();
     await world.runFor(2 * IDLE_MS);
-    expect(cluster.server("n1")!.measured().counts.clientSessions.clients).toBe(0);
+    expect(cluster.server("n1")!.metricSources().counts.clientSessions.clients).toBe(0);
     strikes = false;
     world.host("client0").resume();
     expect(await story.caught(doubtful)).toMatchObject({ code: "CLIENT_EXPIRED", outcome: "unknown" });

@@ -124,7 +124,7 @@ describe("scenarios", () => {
     cluster.start(away);
     expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
     expect(first).toBeGreaterThan(100);
-    expect(story.server(away).measured().status.snapshotsInstalled).toBeGreaterThan(0);
+    expect(story.server(away).metricSources().status.snapshotsInstalled).toBeGreaterThan(0);
     expect(story.server(away).status().stateHash).toBe(story.server(leader).status().stateHash);
   });
 
@@ -141,7 +141,7 @@ describe("scenarios", () => {
     expect(await world.until(() => ![undefined, first].includes(cluster.leader), 3_000)).toBe(true);
     const second = cluster.leader!;
     await story.put(second, "k0", "after");
-    expect(story.server(away).measured().status.snapshotsInstalled).toBe(0);
+    expect(story.server(away).metricSources().status.snapshotsInstalled).toBe(0);
     // The window ends, so that a member which never comes back does not make the others keep their logs.
     await world.runFor(70_000);
     await story.put(second, "k0", "much later");
@@ -227,9 +227,9 @@ describe("scenarios", () => {
     const before = story.server(leader).status();
     expect(before.firstIndex).toBeGreaterThan(100);
     cluster.start(away);
-    expect(await world.until(() => (cluster.server(away)?.measured().status.snapshotsInstalled ?? 0) > 0, 60_000)).toBe(
-      true,
-    );
+    expect(
+      await world.until(() => (cluster.server(away)?.metricSources().status.snapshotsInstalled ?? 0) > 0, 60_000),
+    ).toBe(true);
     expect(story.server(leader).status().commit - before.commit).toBeGreaterThan(100);
     world.network.delay(leader, away, 0);
     await world.settle(load.stop());
@@ -251,7 +251,7 @@ describe("scenarios", () => {
     for (let cutAfterMs = 0; cutAfterMs < 400; cutAfterMs += 8) {
       cluster.start(away);
       await world.runFor(cutAfterMs);
-      installed += cluster.server(away)?.measured().status.snapshotsInstalled ?? 0;
+      installed += cluster.server(away)?.metricSources().status.snapshotsInstalled ?? 0;
       cluster.kill(away, "power loss");
       await world.runFor(200);
     }

@@ -49,7 +49,7 @@ test.each([undefined, "secret"])("with an empty disk, it stops when its cluster 
 
 test("with a copy of its data from before the cluster grew, it stops too", async () => {
   const story = await new Grown(2).ready();
-  const putBack = story.world.host("n1").disk.remember();
+  const putBack = story.world.host("n1").disk.checkpoint();
   await story.growAndKill();
   putBack();
   expect(await story.stops()).toMatch(STOPS);

@@ -7,7 +7,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { badConfig } from "../../../src/base/errors.ts";
 import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { type Credentials, THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { type Credentials, SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import type { Server } from "../../../src/server/server.ts";
@@ -264,7 +264,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     cluster.sample();
     if (options.server?.quotaBackendBytes !== undefined) {
       const free = (): boolean =>
-        cluster.names.every((name) => cluster.server(name)?.measured().replica.machine.alarms.list.length === 0);
+        cluster.names.every((name) => cluster.server(name)?.metricSources().replica.machine.alarms.list.length === 0);
       verdicts["alarms end by themselves"] = (await world.until(free, LIVENESS_MS))
         ? OK
         : violation(`an alarm stands ${LIVENESS_MS} ms after the faults ended`);
@@ -273,7 +273,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     Object.assign(verdicts, await world.settle(checkStore(clients[0]!, world.clock, history, turn)));
     if (collector !== undefined) {
       const revisions = cluster.names.map(
-        (name) => cluster.server(name)?.measured().replica.machine.compactRevision ?? 0,
+        (name) => cluster.server(name)?.metricSources().replica.machine.compactRevision ?? 0,
       );
       const bounds = { compactedTo: Math.max(...revisions), limitMs: LIVENESS_MS };
       Object.assign(verdicts, await world.settle(answered(checkWatchers(world.clock, watches, collector, bounds))));
@@ -339,7 +339,7 @@ function collectorOf(world: SimulatedWorld, cluster: SimulatedCluster): Collecto
     read: async (at) => {
       const range = { kind: "range", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l"), serializable: true } as const;
       try {
-        const answer = source?.handle({ ...range, revision: at }, { timeoutMs: 2_000 }, THE_MEMBER);
+        const answer = source?.handle({ ...range, revision: at }, { timeoutMs: 2_000 }, SYSTEM_USER);
         // If the member dies meanwhile, its answer never comes.
         const late = new Promise<undefined>((resolve) => world.clock.after(2_500, () => resolve(undefined)));
         const response = await Promise.race([answer, late]);

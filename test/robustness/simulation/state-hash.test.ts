@@ -3,8 +3,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { healthAnswer } from "../../../src/server/etcd/http.ts";
-import { figuresText } from "../../../src/server/metrics/registry.ts";
+import { healthResponse } from "../../../src/server/etcd/http.ts";
+import { renderMetrics } from "../../../src/server/metrics/registry.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import { Story } from "../../support/story.ts";
@@ -54,7 +54,7 @@ class Mismatch extends Story {
   /** Changes the state of one member outside the log. Its keys stay the same. */
   diverge(name: string): Server {
     const server = this.cluster.server(name)!;
-    server.measured().replica.machine.clientSessions.register(1, 0, 77);
+    server.metricSources().replica.machine.clientSessions.register(1, 0, 77);
     return server;
   }
 
@@ -63,7 +63,7 @@ class Mismatch extends Story {
   }
 
   readyz(server: Server): Promise<{ readonly status: number; readonly body: unknown }> {
-    return this.settle(healthAnswer("/readyz", server));
+    return this.settle(healthResponse("/readyz", server));
   }
 }
 
@@ -79,7 +79,7 @@ test("if only its state hash differs, a member alerts, fails /readyz and gives u
   expect(server.isRunning).toBe(true);
   expect(errors).toEqual([expect.stringContaining("state hash")]);
   expect(await story.readyz(server)).toMatchObject({ status: 503, body: expect.stringContaining("state hash") });
-  expect(figuresText(server.measured())).toContain("\nquorate_state_hash_mismatch 1\n");
+  expect(renderMetrics(server.metricSources())).toContain("\nquorate_state_hash_mismatch 1\n");
   expect(cluster.leader).not.toBe(name);
   const leader = cluster.server(cluster.leader!)!;
   expect(await story.readyz(leader)).toMatchObject({ status: 200 });
@@ -102,7 +102,7 @@ test("a snapshot from the leader ends the mismatch", async () => {
   for (let i = 0; i < 50; i++) await story.put();
   await world.runFor(3_000);
   cluster.heal();
-  expect(await world.until(() => server.measured().status.snapshotsInstalled > 0, 10_000)).toBe(true);
+  expect(await world.until(() => server.metricSources().status.snapshotsInstalled > 0, 10_000)).toBe(true);
   expect(await story.readyz(server)).toMatchObject({ status: 200 });
 });
 

@@ -1,7 +1,7 @@
 /** Joined permissions against a naive model that knows every key. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { joined } from "../../../src/auth/permissions.ts";
+import { mergePermissions } from "../../../src/auth/permissions.ts";
 import type { Permission } from "../../../src/protocol/permission.ts";
 import { spanOf, TOP } from "../../../src/protocol/range.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -12,7 +12,7 @@ const seed = testSeed();
 type Selected = readonly [key: string, end?: string | undefined];
 
 const given = (...ranges: Selected[]) =>
-  joined(
+  mergePermissions(
     ranges.map(([key, end]) => ({ type: "readwrite", key: bytes(key), rangeEnd: end && bytes(end) }) as Permission),
   );
 
@@ -75,16 +75,16 @@ describe("joined permissions", () => {
     ],
     ["nothing at all", [], ["a"], false],
   ])("%s", (_name, granted, [key, end], isCovered) => {
-    expect(given(...granted).read.cover(bytes(key), end === undefined ? undefined : bytes(end))).toBe(isCovered);
+    expect(given(...granted).read.covers(bytes(key), end === undefined ? undefined : bytes(end))).toBe(isCovered);
   });
 
   test("read and write are granted apart", () => {
-    const permitted = joined([
+    const permitted = mergePermissions([
       { type: "read", key: bytes("r") },
       { type: "write", key: bytes("w") },
       { type: "readwrite", key: bytes("b") },
     ]);
-    const may = (key: string) => [permitted.read.cover(bytes(key)), permitted.write.cover(bytes(key))];
+    const may = (key: string) => [permitted.read.covers(bytes(key)), permitted.write.covers(bytes(key))];
     expect([may("r"), may("w"), may("b")]).toEqual([
       [true, false],
       [false, true],
@@ -112,7 +112,7 @@ describe("joined permissions", () => {
         fc.pre(asked.length > 0);
         // Above all keys of the model there are others, which only an open end covers.
         const isEndCovered = span.single || span.high !== TOP || granted.some(([, high]) => high === "\0");
-        expect(given(...granted).write.cover(bytes(from), end)).toBe(asked.every(has) && isEndCovered);
+        expect(given(...granted).write.covers(bytes(from), end)).toBe(asked.every(has) && isEndCovered);
       }),
       { seed, numRuns: 5_000 },
     );

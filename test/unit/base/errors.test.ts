@@ -1,15 +1,15 @@
 import { describe, expect, test } from "vitest";
 import { fail, InvariantError } from "../../../src/base/assert.ts";
 import { deferred } from "../../../src/base/deferred.ts";
-import { type ErrorCode, FAILURES, StoreError } from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, StoreError } from "../../../src/base/errors.ts";
 
 describe("StoreError", () => {
   test("takes text and status from the table, and is rejected unless told otherwise", () => {
-    for (const code of Object.keys(FAILURES) as ErrorCode[]) {
+    for (const code of Object.keys(ERRORS) as ErrorCode[]) {
       const error = new StoreError(code);
       expect(error).toBeInstanceOf(Error);
       expect([error.name, error.code, error.message, error.status, error.outcome, error.details, error.cause]).toEqual([
-        ...["StoreError", code, FAILURES[code].message, FAILURES[code].status, "rejected"],
+        ...["StoreError", code, ERRORS[code].message, ERRORS[code].status, "rejected"],
         ...[{}, undefined],
       ]);
     }
@@ -46,11 +46,11 @@ describe("StoreError", () => {
 
   // The wire names a failure by its place: a row that moves changes what old peers understand.
   test("the table's order only ever grows", () => {
-    expect(Object.keys(FAILURES).slice(0, 6)).toEqual([
+    expect(Object.keys(ERRORS).slice(0, 6)).toEqual([
       ...["EMPTY_KEY", "KEY_NOT_FOUND", "VALUE_PROVIDED", "LEASE_PROVIDED", "TOO_MANY_OPS", "DUPLICATE_KEY"],
     ]);
-    expect(Object.keys(FAILURES).indexOf("DISK_FULL")).toBe(50);
-    for (const { message } of Object.values(FAILURES)) {
+    expect(Object.keys(ERRORS).indexOf("DISK_FULL")).toBe(50);
+    for (const { message } of Object.values(ERRORS)) {
       expect(message).toMatch(
         /^(etcdserver: |quorate: |mutex: |election: |"leader" field must be provided$|context deadline exceeded$)/,
       );

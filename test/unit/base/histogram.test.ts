@@ -30,12 +30,12 @@ t_count{To="a1"} 1
 
 test("what was lately is estimated from the durations since the last call", () => {
   const histogram = new RecentHistogram("t", "times", 1, 3);
-  expect(histogram.lately(0.99)).toBe(0);
+  expect(histogram.recentQuantile(0.99)).toBe(0);
   for (let i = 0; i < 100; i++) histogram.observe(1.5);
-  expect(histogram.lately(0.5)).toBe(1.5);
-  expect(histogram.lately(0.5)).toBe(0);
+  expect(histogram.recentQuantile(0.5)).toBe(1.5);
+  expect(histogram.recentQuantile(0.5)).toBe(0);
   for (const seconds of [0.5, 3, 3, 100]) histogram.observe(seconds);
-  expect(histogram.lately(0.25)).toBe(1);
+  expect(histogram.recentQuantile(0.25)).toBe(1);
   histogram.observe(100);
-  expect(histogram.lately(0.99)).toBe(4);
+  expect(histogram.recentQuantile(0.99)).toBe(4);
 });

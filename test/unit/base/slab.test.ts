@@ -11,7 +11,7 @@ describe("Slab", () => {
       fc.property(fc.array(fc.oneof(fc.nat(300), fc.nat(9_000)), { maxLength: 400 }), (sizes) => {
         const slab = new Slab();
         const cuts = sizes.map((size, i) => {
-          const cut = slab.cut(size);
+          const cut = slab.allocate(size);
           expect(cut.length).toBe(size);
           expect(cut.every((byte) => byte === 0)).toBe(true);
           return cut.fill((i % 255) + 1);
@@ -24,7 +24,7 @@ describe("Slab", () => {
 
   test("small ones share memory, large ones stand alone", () => {
     const slab = new Slab();
-    const [a, b, large] = [slab.cut(100), slab.cut(100), slab.cut(100_000)];
+    const [a, b, large] = [slab.allocate(100), slab.allocate(100), slab.allocate(100_000)];
     expect(b.buffer).toBe(a.buffer);
     expect(large.buffer.byteLength).toBe(100_000);
   });

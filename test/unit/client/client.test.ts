@@ -564,7 +564,7 @@ describe("status and hashKv", () => {
 
   test("may name so many addresses that old connections make room, which is no loss to report", async () => {
     const events: string[] = [];
-    const listener = { tell: ({ kind }: ClientEvent) => void events.push(kind) };
+    const listener = { notify: ({ kind }: ClientEvent) => void events.push(kind) };
     const script = await Script.open(70, { endpoints: ["m1"], listener });
     for (const member of script.members) member.answer = async () => answered(STATUS, member.id);
     for (const { id } of script.members) await script.settle(script.client.status(`m${id}`));

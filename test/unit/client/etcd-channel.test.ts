@@ -7,7 +7,7 @@ import { NodeClock } from "../../../src/platform/node/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import type { ClientChannel } from "../../../src/transport/client-channel.ts";
-import type { HttpCall, HttpCaller } from "../../../src/transport/http-client.ts";
+import type { HttpCall, HttpClient } from "../../../src/transport/http-client.ts";
 import { dialHttp2 } from "../../../src/transport/node/http2-client.ts";
 import { listen } from "../../support/listen.ts";
 
@@ -73,10 +73,10 @@ test("a page that is much larger than the caller wants is refused before it has 
 });
 
 /** A connection over which an etcd answers only who it is and who leads, as long as it answers at all. */
-class Quiet implements HttpCaller {
+class Quiet implements HttpClient {
   readonly remote = "etcd";
   readonly world = new SimulatedWorld({ seed: 1 });
-  onClose: HttpCaller["onClose"] = () => {};
+  onClose: HttpClient["onClose"] = () => {};
   status: readonly number[] | undefined = STATUS;
   /** How long it checks a password. */
   loginMs = 0;

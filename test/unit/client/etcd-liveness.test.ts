@@ -21,7 +21,7 @@ function watched(awaits: "answers" | "events" | "nothing", answers: boolean) {
     },
   });
   const begun = clock.now();
-  liveness.begun();
+  liveness.noteCallStarted();
   return { world, liveness, pings, lostAfter: () => (lostAt === undefined ? undefined : lostAt - begun) };
 }
 
@@ -66,16 +66,16 @@ test("new leaders, one after the other, cause no more pings than etcd allows", a
 test("after a long silence a request waits for the answer to a ping, or until the member counts as lost", async () => {
   for (const answers of [true, false]) {
     const { world, liveness, pings, lostAfter } = watched("nothing", answers);
-    expect(liveness.proof()).toBeUndefined();
+    expect(liveness.probeIfIdle()).toBeUndefined();
     await world.runFor(60_000);
-    const proof = liveness.proof();
-    expect(liveness.proof()).toBe(proof);
+    const proof = liveness.probeIfIdle();
+    expect(liveness.probeIfIdle()).toBe(proof);
     const begun = world.clock.now();
     await world.settle(proof!);
     expect(pings).toEqual([begun]);
     expect(world.clock.now() - begun).toBeLessThan(answers ? 10 : 1_000);
     expect(lostAfter() === undefined).toBe(answers);
-    expect(liveness.proof()).toBeUndefined();
+    expect(liveness.probeIfIdle()).toBeUndefined();
     liveness.stop();
   }
 });
@@ -84,7 +84,7 @@ test("a request that waits for the answer to a ping goes on when the connection 
   const { world, liveness } = watched("nothing", false);
   await world.runFor(60_000);
   let isOver = false;
-  void liveness.proof()!.then(() => {
+  void liveness.probeIfIdle()!.then(() => {
     isOver = true;
   });
   liveness.stop();

@@ -201,12 +201,12 @@ describe("a put with a ttl", () => {
   });
 
   test("deletes no other key that somebody puts on the lease at the last moment", async () => {
-    const { answer } = Server.prototype;
+    const { dispatch: answer } = Server.prototype;
     const { node, client, asked } = await member();
     await client.put("login", "1", { ttl: 100 });
     const { lease } = (await client.get("login")).kvs[0]!;
     const cart = { kind: "put", key: encodeUtf8("cart"), value: encodeUtf8("x"), lease } as const;
-    vi.spyOn(Server.prototype, "answer").mockImplementation(function (this: Server, request, options, as, caller) {
+    vi.spyOn(Server.prototype, "dispatch").mockImplementation(function (this: Server, request, options, as, caller) {
       const go = (): void => answer.call(this, request, options, as, caller);
       if (request.kind !== "leaseRevoke") go();
       else answer.call(this, cart, { timeoutMs: 1_000 }, as, { resolve: go, reject: caller.reject });

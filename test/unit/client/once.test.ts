@@ -1,23 +1,17 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import {
-  type ErrorCode,
-  FAILURES,
-  type Outcome,
-  StoreError,
-  type StoreErrorOptions,
-} from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, type Outcome, StoreError, type StoreErrorOptions } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { type ClientOperation, Registration, Registrations } from "../../../src/client/exactly-once.ts";
 import { inProcessClient } from "../../../src/client/in-process.ts";
-import { endOf, nextStep, settles } from "../../../src/client/retry.ts";
+import { finalError, isFinal, nextStep } from "../../../src/client/retry.ts";
 import { op } from "../../../src/client/txn.ts";
 import type { OperationId } from "../../../src/protocol/channel.ts";
 import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { OPEN_MAX } from "../../../src/state-machine/client-sessions.ts";
-import { REFUSALS } from "../../../src/state-machine/state-machine.ts";
+import { INFLIGHT_WRITES_MAX } from "../../../src/state-machine/client-sessions.ts";
+import { COMMAND_ERRORS } from "../../../src/state-machine/state-machine.ts";
 import { testSeed } from "../../support/seed.ts";
 import { answered, type Member, NOTHING, PUT, Script } from "./scripted.ts";
 
@@ -217,19 +211,24 @@ describe("the outcome speaks of the whole call", () => {
 
   test("an error that becomes unknown keeps its text, its details and its cause", () => {
     const error = failing("REQUEST_TOO_LARGE", "rejected", { message: "m", details: { n: 1 } });
-    expect(endOf(error, true)).toMatchObject({ outcome: "unknown", message: "m", details: { n: 1 }, cause: error });
-    expect(endOf(error, false)).toBe(error);
+    expect(finalError(error, true)).toMatchObject({
+      outcome: "unknown",
+      message: "m",
+      details: { n: 1 },
+      cause: error,
+    });
+    expect(finalError(error, false)).toBe(error);
     const other = new TypeError("a bug");
-    expect(endOf(other, true)).toBe(other);
+    expect(finalError(other, true)).toBe(other);
   });
 
   test("only what the state machine itself answers settles a call", () => {
     for (const code of ["NO_LEADER", "TOO_MANY_REQUESTS", "CLIENT_EXPIRED", "SEQUENCE_SETTLED", "EMPTY_KEY"] as const) {
-      expect(settles(failing(code))).toBe(false);
+      expect(isFinal(failing(code))).toBe(false);
     }
-    expect(settles(failing("KEY_NOT_FOUND"))).toBe(true);
+    expect(isFinal(failing("KEY_NOT_FOUND"))).toBe(true);
     // Told by whom, if it is not known whether it happened?
-    expect(settles(failing("KEY_NOT_FOUND", "unknown"))).toBe(false);
+    expect(isFinal(failing("KEY_NOT_FOUND", "unknown"))).toBe(false);
     expect(nextStep(failing("INTERNAL", "unknown"), 1, 3, true)).toBe("end");
     expect(nextStep(failing("DISK_FULL", "unknown"), 1, 3, true)).toBe("again");
     expect(nextStep(failing("DISK_FULL", "unknown"), 1, 0, true)).toBe("end");
@@ -261,10 +260,10 @@ test("what the state machine may answer to a numbered write settles its call, an
     "PERMISSION_NOT_GRANTED",
     "INVALID_AUTH_MANAGEMENT",
   ];
-  for (const code of Object.keys(FAILURES) as ErrorCode[]) {
+  for (const code of Object.keys(ERRORS) as ErrorCode[]) {
     const isApplied = code === "RESULT_TOO_LARGE" || code === "RESULT_NOT_KEPT";
-    const expected = REFUSALS.has(code) && !others.includes(code);
-    expect(`${code} ${settles(failing(code, isApplied ? "applied" : "rejected"))}`).toBe(`${code} ${expected}`);
+    const expected = COMMAND_ERRORS.has(code) && !others.includes(code);
+    expect(`${code} ${isFinal(failing(code, isApplied ? "applied" : "rejected"))}`).toBe(`${code} ${expected}`);
   }
 });
 
@@ -339,12 +338,12 @@ describe("registrations", () => {
     await rig.script.settle(rig.client.put("first", ""));
     rig.meets("never");
     const slow = rig.client.put("slow", "").catch((error: unknown) => error);
-    for (let i = 0; i < OPEN_MAX + 10; i++) await rig.script.settle(rig.client.put(`k${i}`, ""));
+    for (let i = 0; i < INFLIGHT_WRITES_MAX + 10; i++) await rig.script.settle(rig.client.put(`k${i}`, ""));
     expect(rig.registrations).toBe(2);
     const under = (id: number): OperationId[] =>
       rig.writes.map(({ operation }) => operation).filter(({ clientId }) => clientId === id);
-    expect(under(101).length).toBe(1 + OPEN_MAX);
-    expect(under(101).at(-1)).toMatchObject({ sequence: 1 + OPEN_MAX, lowestUnacknowledged: 2 });
+    expect(under(101).length).toBe(1 + INFLIGHT_WRITES_MAX);
+    expect(under(101).at(-1)).toMatchObject({ sequence: 1 + INFLIGHT_WRITES_MAX, lowestUnacknowledged: 2 });
     expect(under(102).at(-1)).toEqual({ clientId: 102, sequence: 11, lowestUnacknowledged: 11 });
     await rig.client.close();
     void slow;
@@ -352,12 +351,12 @@ describe("registrations", () => {
 
   test("many calls at once take as many registrations as they need", async () => {
     const rig = await open(1);
-    const calls = Array.from({ length: 2 * OPEN_MAX + 1 }, (_, i) => rig.client.put(`k${i}`, ""));
+    const calls = Array.from({ length: 2 * INFLIGHT_WRITES_MAX + 1 }, (_, i) => rig.client.put(`k${i}`, ""));
     await rig.script.settle(Promise.all(calls));
     const numbers = rig.writes.map(({ operation }) => `${operation.clientId}.${operation.sequence}`);
-    expect(new Set(numbers).size).toBe(2 * OPEN_MAX + 1);
+    expect(new Set(numbers).size).toBe(2 * INFLIGHT_WRITES_MAX + 1);
     for (const { operation } of rig.writes) {
-      expect(operation.sequence - operation.lowestUnacknowledged).toBeLessThan(OPEN_MAX);
+      expect(operation.sequence - operation.lowestUnacknowledged).toBeLessThan(INFLIGHT_WRITES_MAX);
     }
   });
 
@@ -385,9 +384,9 @@ describe("registrations", () => {
             open.push(operation);
             const lowest = Math.min(...open.map(({ sequence }) => sequence));
             expect(operation).toMatchObject({ clientId: 5, sequence: ++taken, lowestUnacknowledged: lowest });
-            expect(operation.sequence - operation.lowestUnacknowledged).toBeLessThan(OPEN_MAX);
+            expect(operation.sequence - operation.lowestUnacknowledged).toBeLessThan(INFLIGHT_WRITES_MAX);
           } else {
-            for (const ended of open.splice(move % Math.max(1, open.length), 1)) registration.ended(ended);
+            for (const ended of open.splice(move % Math.max(1, open.length), 1)) registration.complete(ended);
           }
         }
       }),
@@ -398,10 +397,10 @@ describe("registrations", () => {
   test("there are not endlessly many", async () => {
     const registrations = new Registrations();
     let ids = 0;
-    while (registrations.hasRoom) await registrations.more(async () => ++ids);
-    for (let i = 0; i < ids * OPEN_MAX; i++) expect(registrations.take()).toBeDefined();
+    while (registrations.hasCapacity) await registrations.add(async () => ++ids);
+    for (let i = 0; i < ids * INFLIGHT_WRITES_MAX; i++) expect(registrations.take()).toBeDefined();
     expect(registrations.take()).toBeUndefined();
-    expect(ids * OPEN_MAX).toBe(1 << 16);
+    expect(ids * INFLIGHT_WRITES_MAX).toBe(1 << 16);
   });
 });
 

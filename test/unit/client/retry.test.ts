@@ -1,23 +1,23 @@
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
-import { mayRetry, pauseMs } from "../../../src/client/retry.ts";
+import { backoffMs, mayRetry } from "../../../src/client/retry.ts";
 
 describe("pauseMs", () => {
   test("another member is asked at once, and after each round over all of them there is a growing pause", () => {
-    const pauses = Array.from({ length: 12 }, (_, i) => pauseMs(i + 1, 3, 0));
+    const pauses = Array.from({ length: 12 }, (_, i) => backoffMs(i + 1, 3, 0));
     expect(pauses).toEqual([0, 0, 12.5, 0, 0, 25, 0, 0, 50, 0, 0, 100]);
   });
 
   test("chance spreads clients over half of it, and it ends growing at half a second", () => {
-    expect(pauseMs(1, 1, 0)).toBe(12.5);
-    expect(pauseMs(1, 1, 0.5)).toBe(18.75);
-    expect(pauseMs(20, 1, 0)).toBe(250);
-    expect(pauseMs(10_000, 1, 0.999)).toBeLessThanOrEqual(500);
+    expect(backoffMs(1, 1, 0)).toBe(12.5);
+    expect(backoffMs(1, 1, 0.5)).toBe(18.75);
+    expect(backoffMs(20, 1, 0)).toBe(250);
+    expect(backoffMs(10_000, 1, 0.999)).toBeLessThanOrEqual(500);
   });
 
   test("with nobody else to turn to every attempt is a round", () => {
-    expect(pauseMs(1, 0, 0)).toBe(12.5);
-    expect(pauseMs(2, 0, 0)).toBe(25);
+    expect(backoffMs(1, 0, 0)).toBe(12.5);
+    expect(backoffMs(2, 0, 0)).toBe(25);
   });
 });
 

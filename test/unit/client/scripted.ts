@@ -12,7 +12,7 @@ import type {
   WatchStream,
   WatchStreamOptions,
 } from "../../../src/protocol/channel.ts";
-import { THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, Result, ResultOf } from "../../../src/protocol/responses.ts";
 import { InProcessChannel } from "../../../src/server/listeners/in-process.ts";
@@ -99,14 +99,14 @@ export class Member {
       get stopped() {
         return stopped();
       },
-      answer: (request, options, _, caller) => {
+      dispatch: (request, options, _, caller) => {
         this.calls.push({ request, options });
         this.answer(request, options).then(caller.resolve, caller.reject);
       },
-      answerNow: () => undefined,
+      handleNow: () => undefined,
       watch: () => expect.fail("no test of calls opens a watch"),
     };
-    return new InProcessChannel(service, THE_MEMBER);
+    return new InProcessChannel(service, SYSTEM_USER);
   }
 
   async connect(): Promise<ClientChannel> {

@@ -199,7 +199,7 @@ describe("how a watch ends", () => {
       await at.opened("a", { signal: controller.signal }),
     ];
     const server = at.cluster.server(at.cluster.names[0]!)!;
-    expect(server.measured().watches.watchers).toBe(3);
+    expect(server.metricSources().watches.watchers).toBe(3);
     await closed.close();
     expect(await closed.next()).toEqual({ done: true, value: undefined });
     await at.put("a");
@@ -213,8 +213,8 @@ describe("how a watch ends", () => {
     controller.abort(new Error("enough"));
     expect(await at.settle(reading)).toMatchObject({ code: "CANCELLED", cause: new Error("enough") });
     await at.world.runFor(50);
-    expect(server.measured().watches.watchers).toBe(0);
-    expect(server.measured().watches.streams).toBe(0);
+    expect(server.metricSources().watches.watchers).toBe(0);
+    expect(server.metricSources().watches.streams).toBe(0);
   });
 
   test("with its client", async () => {
@@ -235,7 +235,7 @@ describe("how a watch ends", () => {
   ])("%s is refused at once, by name", async (_, key, options, text) => {
     const at = await Setting.open();
     expect(() => at.client.watch(key, options)).toThrow(text);
-    expect(at.cluster.server(at.cluster.names[0]!)!.measured().watches.watchers).toBe(0);
+    expect(at.cluster.server(at.cluster.names[0]!)!.metricSources().watches.watchers).toBe(0);
   });
 
   test("a second reader is refused, the first goes on", async () => {
@@ -381,12 +381,12 @@ test("a reader that does not read holds a window at most, and nobody up; then it
   })();
   for (let i = 0; i < 60; i++) await at.put("a", value);
   await at.settle(reading);
-  expect(server.measured().watches.slowWatchers).toBe(1);
+  expect(server.metricSources().watches.slowWatchers).toBe(1);
   const revisions: number[] = [];
   while (revisions.length < 60) revisions.push(...(await at.batch(slow)).events.map(({ kv }) => kv.modRevision));
   expect(revisions).toEqual(Array.from({ length: 60 }, (_, i) => i + 2));
   await at.world.runFor(100);
-  expect(server.measured().watches.slowWatchers).toBe(0);
+  expect(server.metricSources().watches.slowWatchers).toBe(0);
 });
 
 describe("within a process", () => {
@@ -423,7 +423,7 @@ describe("within a process", () => {
     const value = "x".repeat(100_000);
     for (let i = 0; i < 40; i++) await at.put("a", value);
     const server = at.cluster.server(at.cluster.names[0]!)!;
-    expect(server.measured().watches.slowWatchers).toBe(1);
+    expect(server.metricSources().watches.slowWatchers).toBe(1);
     expect(await at.events(watch, 40)).toHaveLength(40);
   });
 });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { type ErrorCode, type Outcome, StoreError } from "../../../src/base/errors.ts";
-import { Bounds } from "../../../src/concurrency/call-context.ts";
+import { ClientCallContext } from "../../../src/concurrency/call-context.ts";
 import { failure, member } from "../../support/lock-member.ts";
 
 describe("what may be done twice", () => {
@@ -13,9 +13,9 @@ describe("what may be done twice", () => {
     ["RESULT_NOT_KEPT", "applied"],
   ])("is done again after %s (%s)", async (code, outcome) => {
     const { client } = await member();
-    using bounds = new Bounds(client, {});
+    using bounds = new ClientCallContext(client, {});
     let attempts = 0;
-    const done = await bounds.persist(async () => {
+    const done = await bounds.retry(async () => {
       attempts += 1;
       if (attempts === 1) throw new StoreError(code, { outcome });
       return "done";
@@ -25,10 +25,10 @@ describe("what may be done twice", () => {
 
   test("is not after what another attempt would only repeat, and its error speaks of all attempts", async () => {
     const { client } = await member();
-    using bounds = new Bounds(client, {});
+    using bounds = new ClientCallContext(client, {});
     let attempts = 0;
     const error = await failure(
-      bounds.persist(async () => {
+      bounds.retry(async () => {
         attempts += 1;
         throw attempts === 1 ? new StoreError("TIMEOUT", { outcome: "unknown" }) : new StoreError("NO_SPACE");
       }),

@@ -7,7 +7,7 @@ import { Election } from "../../../src/concurrency/election.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { type QueueKey, queueKeyOf } from "../../../src/lock-queue/queue.ts";
-import { Wait } from "../../../src/lock-queue/retry.ts";
+import { CallContext } from "../../../src/lock-queue/retry.ts";
 import { Waiters } from "../../../src/lock-queue/waiters.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { failure, Stage } from "../../support/lock-member.ts";
@@ -103,14 +103,14 @@ test.each(["lock", "election"] as const)(
 
 /** Enters a queue. The first answer is lost, and the caller gives up before the second one arrives. */
 async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: boolean): Promise<void> {
-  const repeating = { clock: new NodeClock(), isTemporary: () => true, pauseMs: () => 1 };
+  const repeating = { clock: new NodeClock(), isRetryable: () => true, backoffMs: () => 1 };
   const abort = new AbortController();
-  using wait = new Wait(repeating, { signal: abort.signal });
+  using wait = new CallContext(repeating, { signal: abort.signal });
   let attempts = 0;
   const taking = new Waiters().take(queueKey, EMPTY, {
-    wait,
+    context: wait,
     hasCreated: () => hasCreated,
-    lasting: (tidying = {}) => new Wait(repeating, tidying),
+    detached: (tidying = {}) => new CallContext(repeating, tidying),
     deletion: () => new Promise(() => {}),
     send: async (request, call) => {
       const answer = await client.request(request, call);

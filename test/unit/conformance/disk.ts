@@ -128,7 +128,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
         key.set([i >> 8, i & 255]);
         value[0] = i & 255;
         writer.put(key, value);
-        if (i % 1_000 === 0) await writer.turn();
+        if (i % 1_000 === 0) await writer.yieldToEventLoop();
       }
       writer.del(bytes(7));
       writer.put(bytes(39, 15), bytes(1));
@@ -217,11 +217,11 @@ export function diskSuite(name: string, create: DiskFactory): void {
           expect(equalBytes(log.getSync(keyOf(i), from, count)!, bytesOf(i).subarray(from, from + count))).toBe(true);
         }
         expect(log.getSync(keyOf(i), 1, length)).toBeUndefined();
-        if (i % 2 === 0) log.rest();
+        if (i % 2 === 0) log.closeFile();
       }
       expect(log.getSync(bytes(9), 0, 0)).toBeUndefined();
       expect(log.bytes).toBeGreaterThan(2_000_000);
-      log.rest();
+      log.closeFile();
       await (await disk.openDatabase("d", { create: false })).close();
       expect(await disk.openLog("d")).toBeUndefined();
       await expect(disk.openLog("e")).rejects.toMatchObject({ code: "DISK_FAILED" });

@@ -27,10 +27,10 @@ async function scan(state: StateBackend): Promise<Map<string, string>> {
   return found;
 }
 
-async function chunksOf(state: StateBackend, session = SESSION, takesBlocks = false): Promise<Uint8Array[]> {
+async function chunksOf(state: StateBackend, session = SESSION, acceptsBlocks = false): Promise<Uint8Array[]> {
   const snapshot = state.snapshot();
   const chunks: Uint8Array[] = [];
-  for await (const chunk of snapshot.stream(session, takesBlocks)) chunks.push(chunk.slice());
+  for await (const chunk of snapshot.stream(session, acceptsBlocks)) chunks.push(chunk.slice());
   await snapshot.close();
   return chunks;
 }
@@ -416,11 +416,11 @@ export function stateSuite(name: string, create: DiskFactory): void {
         }
       });
 
-      test.each([false, true])("arrives whole: records, place, sums (blocks: %s)", async (takesBlocks) => {
+      test.each([false, true])("arrives whole: records, place, sums (blocks: %s)", async (acceptsBlocks) => {
         await fill();
         drop(state, 50, "50 ".repeat(200));
         await state.flush(at(400, 2));
-        const chunks = await chunksOf(state, SESSION, takesBlocks);
+        const chunks = await chunksOf(state, SESSION, acceptsBlocks);
         expect(chunks.length).toBeGreaterThan(5);
         for (const chunk of chunks) expect(chunk.length).toBeLessThanOrEqual(64 << 10);
         const copy = await receive(chunks);
@@ -436,10 +436,10 @@ export function stateSuite(name: string, create: DiskFactory): void {
 
       test.each([false, true])(
         "shows its records as they arrive, as a scan shows them later, and knows their bytes (blocks: %s)",
-        async (takesBlocks) => {
+        async (acceptsBlocks) => {
           await fill();
           const shown = new Map<string, string>();
-          const copy = await receive(await chunksOf(state, SESSION, takesBlocks), {
+          const copy = await receive(await chunksOf(state, SESSION, acceptsBlocks), {
             onRecord: (key, value) => void shown.set(toHex(key), Buffer.from(value).toString()),
           });
           const { recordBytes } = copy;

@@ -100,7 +100,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       for (let start = 1; start <= 3; start++) {
         const { recovered, identity: found } = await open();
         expect(found).toEqual({ ...identity, incarnation: start });
-        expect(recovered).toEqual({ hardState: hard(0, 0), base: at(0, 0), entries: [], noted: new Set() });
+        expect(recovered).toEqual({ hardState: hard(0, 0), base: at(0, 0), entries: [], seenMembers: new Set() });
       }
     });
 
@@ -132,11 +132,11 @@ export function walSuite(name: string, create: DiskFactory): void {
     test("entries replace what they overwrite, and a cut takes what is above it", async () => {
       const { wal } = await open();
       await wal.append(batch(hard(1, 0), { entries: entries(1, 6, 1, "old") }));
-      await wal.append(batch(hard(2, 0), { entries: entries(4, 5, 2, "new"), cutFrom: at(4, 0).index }));
+      await wal.append(batch(hard(2, 0), { entries: entries(4, 5, 2, "new"), truncateFrom: at(4, 0).index }));
       expect((await open()).recovered.entries).toEqual([...entries(1, 3, 1, "old"), ...entries(4, 5, 2, "new")]);
-      await dir!.wal.append(batch(hard(3, 0), { cutFrom: at(3, 0).index }));
+      await dir!.wal.append(batch(hard(3, 0), { truncateFrom: at(3, 0).index }));
       expect((await open()).recovered.entries).toEqual(entries(1, 2, 1, "old"));
-      await dir!.wal.append(batch(hard(3, 0), { cutFrom: at(1, 0).index }));
+      await dir!.wal.append(batch(hard(3, 0), { truncateFrom: at(1, 0).index }));
       expect((await open()).recovered.entries).toEqual([]);
       await dir!.wal.append(batch(hard(3, 0), { entries: entries(1, 2, 3, "third") }));
       expect((await open()).recovered.entries).toEqual(entries(1, 2, 3, "third"));
@@ -147,15 +147,15 @@ export function walSuite(name: string, create: DiskFactory): void {
       for (let index = 1; index <= 20; index++)
         await wal.append(batch(hard(1, index - 1), { entries: entries(index, index, 1) }));
       await state.flush(at(15, 1));
-      wal.release(at(12, 1));
+      wal.compact(at(12, 1));
       // Lower ones say nothing.
-      wal.release(at(9, 1));
+      wal.compact(at(9, 1));
       await wal.append(batch(hard(1, 20)));
-      expect((await records()).newest.released).toEqual(at(12, 1));
+      expect((await records()).newest.compacted).toEqual(at(12, 1));
       const { recovered } = await open();
       expect(recovered.base).toEqual(at(12, 1));
       expect(recovered.entries).toEqual(entries(13, 20, 1));
-      dir!.wal.release(at(15, 1));
+      dir!.wal.compact(at(15, 1));
       await dir!.wal.append(batch(hard(1, 20)));
       expect((await open()).recovered.entries).toEqual(entries(16, 20, 1));
     });
@@ -188,7 +188,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         const middle = await fill(4);
         const last = await fill(6, middle + 1);
         await state.flush(at(middle, 1));
-        dir!.wal.release(at(middle, 1));
+        dir!.wal.compact(at(middle, 1));
         expect(dir!.wal.wantsRecord).toBe(true);
         await dir!.wal.append(batch(hard(1, last)));
         expect(dir!.wal.wantsRecord).toBe(false);
@@ -229,10 +229,10 @@ export function walSuite(name: string, create: DiskFactory): void {
       const { wal, state } = await open();
       await wal.append(batch(hard(1, 0), { entries: entries(1, 10, 1) }));
       await state.flush(at(10, 1));
-      wal.release(at(4, 1));
+      wal.compact(at(4, 1));
       await wal.append(batch(hard(1, 10)));
       expect((await open()).recovered).toMatchObject({ base: at(4, 1), entries: entries(5, 10, 1) });
-      dir!.wal.release(at(10, 1));
+      dir!.wal.compact(at(10, 1));
       await dir!.wal.append(batch(hard(1, 10)));
       const { recovered } = await open();
       expect(recovered.base).toEqual(at(10, 1));
@@ -243,16 +243,16 @@ export function walSuite(name: string, create: DiskFactory): void {
 
     test("notes about members outlive the records that brought them", async () => {
       const { wal, state } = await open();
-      await wal.append(batch(hard(1, 0)), { noteMembers: [memberId(2n), memberId(3n)] });
-      await wal.append(batch(hard(1, 0)), { noteMembers: [memberId(3n)] });
+      await wal.append(batch(hard(1, 0)), { seenMembers: [memberId(2n), memberId(3n)] });
+      await wal.append(batch(hard(1, 0)), { seenMembers: [memberId(3n)] });
       for (let round = 0; round < 3; round++) {
         const first = round * 5 + 1;
         await dir!.wal.append(batch(hard(1, first - 1), { entries: entries(first, first + 4, 1) }));
         await (round === 0 ? state : dir!.state).flush(at(first + 4, 1));
-        dir!.wal.release(at(first + 4, 1));
+        dir!.wal.compact(at(first + 4, 1));
         await dir!.wal.append(batch(hard(1, first + 4)));
         const { recovered } = await open();
-        expect([...recovered.noted].sort()).toEqual([memberId(2n), memberId(3n)]);
+        expect([...recovered.seenMembers].sort()).toEqual([memberId(2n), memberId(3n)]);
       }
     });
 
@@ -345,7 +345,7 @@ export function walSuite(name: string, create: DiskFactory): void {
           /another member/,
         ],
         ["an incarnation that falls", { identity }, /incarnation falls/],
-        ["a release point beyond the log", { released: at(99, 1), oldest: 8, entries: [] }, /./],
+        ["a release point beyond the log", { compacted: at(99, 1), oldest: 8, entries: [] }, /./],
         ["a commit beyond the log", { hardState: hard(1, 44) }, /entry 44 was committed/],
         [
           "an entry's term that falls",
@@ -360,7 +360,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         if (last.kind !== "record") throw new Error(last.kind);
         const { bytes } = encodeRecord(
           recordKey(9),
-          { ...last.record, entries: [], cutFrom: undefined, ...change },
+          { ...last.record, entries: [], truncateFrom: undefined, ...change },
           last.crc,
           checksum,
         );
@@ -415,7 +415,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       });
 
       test("a state behind the log's base", async () => {
-        dir!.wal.release(at(3, 1));
+        dir!.wal.compact(at(3, 1));
         await dir!.wal.append(batch(hard(1, 6)));
         await dir!.close();
         await refused("STATE_CORRUPT", /last applied entry is 0, but the log begins after entry 3/);
@@ -427,7 +427,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       for (let index = 1; index <= 9; index++)
         await wal.append(batch(hard(1, 0), { entries: entries(index, index, 1) }));
       await state.flush(at(9, 1));
-      wal.release(at(6, 1));
+      wal.compact(at(6, 1));
       await wal.append(batch(hard(1, 9)));
       const { newest } = await records();
       await rewrite(async () => [

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { memberId } from "../../../src/base/ids.ts";
-import { agreeingQuorum, FINDINGS, type FindingId, findings } from "../../../src/health/checks.ts";
+import { agreeingQuorum, checkHealth, type FindingId, HEALTH_CHECKS } from "../../../src/health/checks.ts";
 import { type MemberStats, type Sample, type Stats, trendsOf, withNames } from "../../../src/health/stats.ts";
 
 const DAY_MS = 86_400_000;
@@ -172,27 +172,27 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
 };
 
 test("nothing is found on a healthy cluster, nor on a single member without limits", () => {
-  expect(findings([member(1), member(2), member(3)])).toEqual([]);
+  expect(checkHealth([member(1), member(2), member(3)])).toEqual([]);
   const none = { quotaBackendBytes: 0, indexQuotaBytes: 0, maxFds: 0, diskBytes: 0, diskFreeBytes: 0 };
   const alone = { ...HEALTHY, ...none, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 };
-  expect(findings([member(1, { now: alone, peers: [] })])).toEqual([]);
+  expect(checkHealth([member(1, { now: alone, peers: [] })])).toEqual([]);
 });
 
 test.each(Object.entries(PLANTED))("%s is found, alone, with a command", (id, [members, text, command]) => {
-  expect(findings(members)).toMatchObject([{ id, text, command }]);
-  expect(findings(members)).toHaveLength(1);
+  expect(checkHealth(members)).toMatchObject([{ id, text, command }]);
+  expect(checkHealth(members)).toHaveLength(1);
 });
 
 test("a release candidate is older than its release", () => {
   const versions = ["1.0.0-rc.1", "1.0.0", "1.0.0"];
   const text = "n1 runs release 1.0.0-rc.1, and others run 1.0.0";
-  expect(findings(versions.map((version, i) => member(i + 1, { version })))).toMatchObject([{ text }]);
+  expect(checkHealth(versions.map((version, i) => member(i + 1, { version })))).toMatchObject([{ text }]);
 });
 
 test("of two builds of a release, the one that was started last is the newer one", () => {
   const started = (i: number, version: string, startedAt: number): MemberStats =>
     member(i, { version, now: { ...HEALTHY, startedAt } });
-  const found = findings([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
+  const found = checkHealth([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
   expect(found.map(({ member: name }) => name)).toEqual(["n1", "n3"]);
   expect(found[0]).toMatchObject({
     text: "n1 runs release 1.2.0+b, and others run 1.2.0+a",
@@ -205,7 +205,7 @@ test("on a cluster on one machine, which systemd does not run, no command needs 
     ...one,
     member: { ...one.member, clientUrls: [`ws://127.0.0.1:${7400 + 2 * i}`], peerUrls: [`ws://[::1]:${7401 + 2 * i}`] },
   });
-  const found = Object.values(PLANTED).flatMap(([members]) => findings(members.map(local), ["127.0.0.1"]));
+  const found = Object.values(PLANTED).flatMap(([members]) => checkHealth(members.map(local), ["127.0.0.1"]));
   const commands = found.map(({ command }) => command);
   expect(commands.filter((command) => /systemctl/.test(command))).toEqual([]);
   expect(commands).toContain("quorate status");
@@ -216,9 +216,9 @@ test("on a cluster on one machine, which systemd does not run, no command needs 
 test("members that are never at the same entry compare their data at an older one", () => {
   const busy = (i: number, markedHash: number) =>
     member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, markedIndex: 8_192, markedHash } });
-  expect(findings([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
+  expect(checkHealth([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
   const members = [busy(1, 5), busy(2, 5), busy(3, 6)];
-  expect(findings(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["Differs n3"]);
+  expect(checkHealth(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["Differs n3"]);
   expect(verdicts(members)).toEqual([true, true, false]);
 });
 
@@ -238,7 +238,7 @@ test("a missing hash is no evidence of a mismatch", () => {
     [without(1, "appliedIndex"), without(2, "appliedIndex"), without(3, "appliedIndex", { stateHash: 8 })],
     [without(1, "", marked), without(2, "", marked), without(3, "markedHash", { markedIndex: 8_192 })],
   ]) {
-    expect(findings(members)).toEqual([]);
+    expect(checkHealth(members)).toEqual([]);
     expect(verdicts(members)).not.toContain(false);
   }
 });
@@ -249,20 +249,20 @@ test("a learner's hash does not count against a voter, but a quorum's counts aga
   const [, , odd] = with3({ stateHash: 8 });
   expect(verdicts([member(1), odd!, learner({})])).toEqual([undefined, undefined, undefined]);
   expect(verdicts([member(1), member(2), member(3), learner({ stateHash: 8 })])).toEqual([true, true, true, false]);
-  const differs = findings([member(1), odd!, learner({ stateHash: 8 })]).filter(({ id }) => id === "Differs");
+  const differs = checkHealth([member(1), odd!, learner({ stateHash: 8 })]).filter(({ id }) => id === "Differs");
   expect(differs.map(({ member }) => member)).not.toContain("n1");
 });
 
 test("a member that writes fast is not behind because it answered earlier", () => {
-  expect(findings(with3({ revision: 90_000 - 6_000 + 5_000 }))).toEqual([]);
+  expect(checkHealth(with3({ revision: 90_000 - 6_000 + 5_000 }))).toEqual([]);
   const [first, second] = [member(1), member(2)];
   const fast = { ...HEALTHY, revision: 200_000, revisionMinuteAgo: 100_000 };
   const moments = { ...fast, revision: 190_000 };
-  expect(findings([{ ...first, now: fast }, { ...second, now: moments }, member(3, { now: fast })])).toEqual([]);
+  expect(checkHealth([{ ...first, now: fast }, { ...second, now: moments }, member(3, { now: fast })])).toEqual([]);
 });
 
 test("the disk is not blamed for an event loop that is late", () => {
-  const found = findings(with3({ eventLoopLagUs: 120_000, slowFsyncsUs: 230_000 }));
+  const found = checkHealth(with3({ eventLoopLagUs: 120_000, slowFsyncsUs: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["BusyLoop"]);
 });
 
@@ -283,10 +283,10 @@ test("one slow write is no trend, and neither is a minute's", () => {
 });
 
 test("if most members do not answer, nobody can write, although the last leader still leads", () => {
-  const found = findings([member(1), member(2, silent), member(3, silent)]);
+  const found = checkHealth([member(1), member(2, silent), member(3, silent)]);
   expect(found.map(({ id }) => id)).toEqual(["NoLeader", "MemberDown", "MemberDown"]);
   const learner = { ...member(4), member: { ...member(4).member, isLearner: true } };
-  expect(findings([member(1), member(2), member(3, silent), learner]).map(({ id }) => id)).toEqual(["MemberDown"]);
+  expect(checkHealth([member(1), member(2), member(3, silent), learner]).map(({ id }) => id)).toEqual(["MemberDown"]);
 });
 
 test("each finding that Prometheus can see has its alert, with the same limit, sentence and advice", () => {
@@ -300,8 +300,8 @@ test("each finding that Prometheus can see has its alert, with the same limit, s
     const severity = /severity: (\w+)/.exec(rule)?.[1];
     return [/^\w+/.exec(rule)![0], { severity, text, action: field("action") }] as const;
   });
-  const rows = (Object.entries(FINDINGS) as [FindingId, (typeof FINDINGS)[FindingId]][]).filter(
-    ([, { isUnseen }]) => isUnseen !== true,
+  const rows = (Object.entries(HEALTH_CHECKS) as [FindingId, (typeof HEALTH_CHECKS)[FindingId]][]).filter(
+    ([, { hasNoAlert }]) => hasNoAlert !== true,
   );
   expect(Object.fromEntries(alerts)).toEqual(
     Object.fromEntries(rows.map(([id, { severity, text, action }]) => [id, { severity, text, action }])),

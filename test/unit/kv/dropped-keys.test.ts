@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
-import { DroppedKeys } from "../../../src/kv/compacted-tombstones.ts";
+import { CompactedTombstones } from "../../../src/kv/compacted-tombstones.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { spanOf } from "../../../src/protocol/range.ts";
 import { isIn, MemorySource } from "../../support/memory-source.ts";
@@ -12,13 +12,13 @@ const ENOUGH = 1 << 20;
 
 describe("DroppedKeys", () => {
   const span = (key: string, end?: string) => spanOf(bytes(key), end === undefined ? undefined : bytes(end));
-  const noneSince = (dropped: DroppedKeys, from: number, key: string, end?: string): boolean | undefined => {
+  const noneSince = (dropped: CompactedTombstones, from: number, key: string, end?: string): boolean | undefined => {
     const budget = { left: 0 };
     return runSlice(dropped.noneSince(span(key, end), from, budget), budget, ENOUGH);
   };
 
   test("knows each key's last deletion, and nothing of what lies before its time", () => {
-    const dropped = new DroppedKeys(ENOUGH, 4);
+    const dropped = new CompactedTombstones(ENOUGH, 4);
     dropped.add("a", 6);
     dropped.add("a", 8);
     expect([4, 5, 8, 9].map((from) => noneSince(dropped, from, "a"))).toEqual([false, false, false, true]);
@@ -28,7 +28,7 @@ describe("DroppedKeys", () => {
   });
 
   test("forgets the oldest when it is full, and then cannot tell of any key", () => {
-    const dropped = new DroppedKeys(3 * 101, -1);
+    const dropped = new CompactedTombstones(3 * 101, -1);
     for (const [key, deletedAt] of [
       ["a", 3],
       ["b", 2],
@@ -80,19 +80,19 @@ describe("whether nothing happened to a range in what is compacted", () => {
       const unpin = store.pin(at);
       const budget = { left: 0 };
       const span = spanOf(bytes(key), end === undefined ? undefined : bytes(end));
-      const asked = store.isQuiet(span, from, at, budget);
-      let isQuiet = runSlice(asked, budget, 1);
-      while (isQuiet === undefined) {
+      const asked = store.isUnchanged(span, from, at, budget);
+      let isUnchanged = runSlice(asked, budget, 1);
+      while (isUnchanged === undefined) {
         for (let i = randomInt(random, 0, 4); i > 0; i--) happen();
-        isQuiet = runSlice(asked, budget, 1);
+        isUnchanged = runSlice(asked, budget, 1);
       }
       unpin();
       const isChanged = source.told.some(
         (one) => isIn(one.key, key, end) && one.revision >= from && one.revision <= at,
       );
-      if (isQuiet) expect(isChanged, `${key} to ${end} from ${from} to ${at}`).toBe(false);
+      if (isUnchanged) expect(isChanged, `${key} to ${end} from ${from} to ${at}`).toBe(false);
       else if (isWhole) expect(isChanged, `${key} to ${end} from ${from} to ${at}`).toBe(true);
-      counts[isQuiet ? "quiet" : isChanged ? "changed" : "unknown"]! += 1;
+      counts[isUnchanged ? "quiet" : isChanged ? "changed" : "unknown"]! += 1;
     }
   }
 });

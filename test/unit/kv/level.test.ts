@@ -1,8 +1,8 @@
 /** One level of the tree against the obvious slow way: take all keys, cut their names, sort. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { checkLevel } from "../../../src/kv/validate.ts";
-import { levelSpan } from "../../../src/protocol/folders.ts";
+import { checkChildren } from "../../../src/kv/validate.ts";
+import { childrenSpan } from "../../../src/protocol/folders.ts";
 import { prefixEnd, type Span, spanOf } from "../../../src/protocol/range.ts";
 import type { ChildrenRequest } from "../../../src/protocol/requests.ts";
 import type { ChildrenResult } from "../../../src/protocol/responses.ts";
@@ -42,7 +42,7 @@ type Asked = Partial<ChildrenRequest> & Pick<ChildrenRequest, "prefix" | "separa
 
 function read(member: Member, request: Asked, steps = 1_000): ChildrenResult {
   const level: ChildrenRequest = { kind: "children", startAfter: bytes(""), ...request };
-  checkLevel(level);
+  checkChildren(level);
   return finishRead(member.machine.startLevel(level, 0), steps);
 }
 
@@ -125,7 +125,7 @@ describe("a level", () => {
 
   test("begins after the last entry of a page", () => {
     const from = (entry: string): Span =>
-      levelSpan({ kind: "children", prefix: bytes("x/"), separator: bytes("/"), startAfter: bytes(entry) });
+      childrenSpan({ kind: "children", prefix: bytes("x/"), separator: bytes("/"), startAfter: bytes(entry) });
     expect(from("x/a/")).toEqual({ ...spanOf(bytes("x/"), prefixEnd(bytes("x/"))), low: "x/a0" });
     expect(from("x/a")).toMatchObject({ low: "x/a\0" });
     expect(from("a")).toMatchObject({ low: "x/" });

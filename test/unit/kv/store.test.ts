@@ -1,7 +1,7 @@
 /** The rules of revisions and ranges, one by one and readable. Random programs are in store.property.test.ts. */
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
-import { ResultRoom } from "../../../src/kv/result-limit.ts";
+import { ResultLimit } from "../../../src/kv/result-limit.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { encodeResult } from "../../../src/protocol/codec.ts";
 import type { RangeRequest } from "../../../src/protocol/requests.ts";
@@ -259,7 +259,7 @@ describe("range", () => {
     const member = new Member();
     for (let i = 0; i < 100; i++) put(member, `k${i}`);
     const request = { kind: "range", key: bytes("k"), rangeEnd: bytes("l"), keysOnly: true } as const;
-    const room = new ResultRoom(1_000, true);
+    const room = new ResultLimit(1_000, true);
     const budget = { left: 0 };
     const { revision, store } = member.machine;
     const result = runSlice(store.range(request, revision, revision, budget, room), budget, 1_000)!;

@@ -117,9 +117,9 @@ describe("a proposed revoke", () => {
     const { expiry, grant } = leader();
     const [first, second] = [grant(1, 10, 0), grant(2, 10, 0)];
     expiry.due(10_000, 10);
-    expiry.lostRevoke(first);
-    expiry.lostRevoke(second);
-    expiry.lostRevoke(second);
+    expiry.revokeRejected(first);
+    expiry.revokeRejected(second);
+    expiry.revokeRejected(second);
     expect(expiry.waiting).toBe(2);
     expect(expiry.renew(second, 10_100)).toEqual({ kind: "renewed" });
     expect(idsOf(expiry.due(10_200, 10))).toEqual([1]);
@@ -131,7 +131,7 @@ describe("a proposed revoke", () => {
     const lease = grant(1, 10, 0);
     expiry.due(10_000, 10);
     expiry.demote();
-    expiry.lostRevoke(lease);
+    expiry.revokeRejected(lease);
     expect(expiry.waiting).toBe(0);
     expect(expiry.due(99_000, 10)).toEqual([]);
   });
@@ -389,7 +389,7 @@ describe("Expiry", () => {
               break;
             case "lost":
               if (lease === undefined || known === undefined) break;
-              expiry.lostRevoke(lease);
+              expiry.revokeRejected(lease);
               known.revoking = false;
               break;
             case "due": {

@@ -124,8 +124,8 @@ class Cluster {
 
   /** Keep-alives with one mark share a proposal. */
   #clear(member: Member, { id, grantedTtl }: Lease, mark: number): Entry | undefined {
-    const underWay = member.clears.get(id);
-    if (underWay?.mark === mark) return underWay.entry;
+    const inFlight = member.clears.get(id);
+    if (inFlight?.mark === mark) return inFlight.entry;
     const entry = this.#propose(member, { kind: "checkpoint", id, remaining: grantedTtl, mark });
     if (entry !== undefined) member.clears.set(id, { mark, entry });
     return entry;

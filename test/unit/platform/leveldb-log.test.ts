@@ -38,11 +38,11 @@ test("the log of a database is searched in short steps, and up to the last batch
   }
   expect(log.getSync(recordKey(4_001), 0, 0)).toBeUndefined();
   expect(log.getSync(recordKey(0), 0, 0)).toBeUndefined();
-  log.rest();
+  log.closeFile();
   const again = new LevelDbLog(file, 0);
   let steps = 1;
-  while (again.findSome()) steps += 1;
-  again.rest();
+  while (again.indexMore()) steps += 1;
+  again.closeFile();
   // A step ends after the batch in which it has found enough.
   expect(steps).toBe(3);
   await rm(root, { recursive: true });

@@ -273,10 +273,10 @@ describe("damage", () => {
       const database = await halfSynced(disk);
       await database.close();
       const file = await disk.openFile("f", { create: true, sizeBytes: 3 });
-      expect(disk.flip("d")).toMatch(/^d key \d byte 0$/);
+      expect(disk.flipBit("d")).toMatch(/^d key \d byte 0$/);
       const changed = (await contents(disk)).filter(([key, value]) => key !== value);
       expect(changed.length).toBe(1);
-      expect(disk.flip("f")).toMatch(/^f byte \d$/);
+      expect(disk.flipBit("f")).toMatch(/^f byte \d$/);
       const bits = [...(await file.read())].map((byte) => byte.toString(2).replaceAll("0", "").length);
       expect(bits.reduce((sum, count) => sum + count, 0)).toBe(1);
       disk.crash({ keepUnsynced: "none" });
@@ -285,7 +285,7 @@ describe("damage", () => {
       return changed;
     });
     expect(seen.size).toBeGreaterThan(3);
-    expect(newDisk().disk.flip()).toBeUndefined();
+    expect(newDisk().disk.flipBit()).toBeUndefined();
   });
 });
 

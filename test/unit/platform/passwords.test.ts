@@ -12,22 +12,22 @@ describe("passwords", () => {
     const [one, two] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
     expect(one).toMatch(/^\$2[ab]\$10\$.{53}$/);
     expect(one).not.toBe(two);
-    expect(await passwords.fits("secret", two)).toBe(true);
-    expect(await passwords.fits("Secret", two)).toBe(false);
+    expect(await passwords.verify("secret", two)).toBe(true);
+    expect(await passwords.verify("Secret", two)).toBe(false);
   });
 
   test("a text that is no hash fits nothing", async () => {
-    expect(await passwords.fits("", "")).toBe(false);
-    expect(await passwords.fits("x", "x".repeat(60))).toBe(false);
+    expect(await passwords.verify("", "")).toBe(false);
+    expect(await passwords.verify("x", "x".repeat(60))).toBe(false);
   });
 
   test("a hash that an etcd has made fits", async () => {
-    expect(await passwords.fits("secret", OF_ETCD)).toBe(true);
+    expect(await passwords.verify("secret", OF_ETCD)).toBe(true);
   });
 
   test("beyond a queue of 64, passwords are refused", async () => {
-    const asked = Array.from({ length: 66 }, () => passwords.fits("x", ""));
-    expect(passwords.waiting).toBe(64);
+    const asked = Array.from({ length: 66 }, () => passwords.verify("x", ""));
+    expect(passwords.pending).toBe(64);
     const ended = await Promise.allSettled(asked);
     expect(ended.filter(({ status }) => status === "fulfilled")).toHaveLength(65);
     expect(ended[65]).toMatchObject({ reason: { code: "TOO_MANY_REQUESTS" } });

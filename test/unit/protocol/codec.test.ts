@@ -1,7 +1,7 @@
 import { pack } from "msgpackr";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { type ErrorCode, FAILURES, StoreError } from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import {
   decodeClientHello,
@@ -211,7 +211,7 @@ const RESULTS: Readonly<Record<string, Result>> = {
   leader: { kind: "leader", kv: leased },
 };
 
-const ERRORS: Readonly<Record<string, StoreError>> = {
+const SAMPLE_ERRORS: Readonly<Record<string, StoreError>> = {
   plain: new StoreError("EMPTY_KEY"),
   unknown: new StoreError("TIMEOUT", { outcome: "unknown" }),
   everything: new StoreError("COMPACTED", {
@@ -309,7 +309,7 @@ describe("watch streams", () => {
       expect(parts[2]).toBe(parts[1]);
     }
     const twice = [1, 2].map(() => shared.encode(WATCH_RESPONSES.events!, stamp)[1].length);
-    shared.forget();
+    shared.clear();
     // A message on its own is made in one piece.
     expect(shared.encode(WATCH_RESPONSES.events!, stamp)[1]).toHaveLength(0);
     expect(twice.at(-1)).toBeGreaterThan(0);
@@ -364,12 +364,12 @@ describe("golden bytes", () => {
   });
 
   test("of errors and the number of each code", () => {
-    const codes = (Object.keys(FAILURES) as ErrorCode[]).map((code): [string, Uint8Array] => [
+    const codes = (Object.keys(ERRORS) as ErrorCode[]).map((code): [string, Uint8Array] => [
       code,
       Uint8Array.from(encodeError(new StoreError(code))),
     ]);
     expectGoldenLines("errors", {
-      ...mapValues(ERRORS, (error) => Uint8Array.from(encodeError(error))),
+      ...mapValues(SAMPLE_ERRORS, (error) => Uint8Array.from(encodeError(error))),
       ...Object.fromEntries(codes),
     });
   });

@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { encodeRequest } from "../../../src/protocol/codec.ts";
-import { writeAnswer, writeRequest } from "../../../src/protocol/fast-path.ts";
+import { writeRequest, writeResponse } from "../../../src/protocol/fast-path.ts";
 import { Messages } from "../../../src/protocol/fields.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import { MsgpackReader, pack } from "../../../src/protocol/msgpack.ts";
@@ -68,7 +68,7 @@ test(`answers have the bytes of the tables (seed ${seed})`, () => {
   fc.assert(
     fc.property(answers, (given) => {
       for (const [at, raftTerm, result] of given) {
-        expectAnswer(writeAnswer(at, raftTerm, result)!, at, raftTerm, result);
+        expectAnswer(writeResponse(at, raftTerm, result)!, at, raftTerm, result);
         expectSame(RESULTS, ANSWERS, result);
       }
     }),
@@ -77,7 +77,7 @@ test(`answers have the bytes of the tables (seed ${seed})`, () => {
   const lengths = [65_535, 65_536, 200_000];
   const kvs = [...lengths.map((size) => small(1, size)), ...Array<KeyValue>(70_000).fill(small(0, 0))];
   const long: RangeResult = { kind: "range", revision: revision(1), kvs, more: true, count: 1 };
-  expectAnswer(writeAnswer(1, 1, long)!, 1, 1, long);
+  expectAnswer(writeResponse(1, 1, long)!, 1, 1, long);
 });
 
 test("a request stays as it is while others are written", () => {

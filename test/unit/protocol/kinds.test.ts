@@ -8,11 +8,11 @@ import type { DeleteRangeRequest, Request, StatusRequest, TxnRequest } from "../
 const rules = {
   changes: "store",
   adds: 0,
-  asksLeader: true,
-  byLearner: false,
+  needsLeader: true,
+  allowedOnLearner: false,
   waits: false,
-  needs: "root",
-  page: "edit",
+  requires: "root",
+  ui: "edit",
 } as const;
 
 const whole: RequestKind<DeleteRangeRequest> = {
@@ -29,7 +29,7 @@ const withoutKey: RequestKind<DeleteRangeRequest> = {
   ...rules,
 };
 
-const { byLearner: _, ...unruled } = rules;
+const { allowedOnLearner: _, ...unruled } = rules;
 // @ts-expect-error: Whether a learner answers is missing.
 const withoutLearner: RequestKind<StatusRequest> = { wire: [12, {}], ...unruled };
 
@@ -46,17 +46,17 @@ const a = encodeUtf8("a");
 const txn = (...success: TxnRequest["success"]): Request => ({ kind: "txn", compare: [], success, failure: [] });
 
 test.each<[string, Request, readonly string[]]>([
-  ["a linearizable range", { kind: "range", key: a }, ["changes nothing", "asksLeader"]],
-  ["a serializable range", { kind: "range", key: a, serializable: true }, ["changes nothing", "byLearner"]],
-  ["a put", { kind: "put", key: a, value: a }, ["changes store", "asksLeader"]],
-  ["a txn of reads", txn({ kind: "range", key: a }), ["changes nothing", "asksLeader"]],
-  ["a txn that writes", txn({ kind: "put", key: a, value: a }), ["changes store", "asksLeader"]],
-  ["a question about alarms", { kind: "alarm", action: "get" }, ["changes nothing", "asksLeader"]],
-  ["a change of the members", { kind: "memberAdd", peerUrls: [] }, ["changes cluster", "asksLeader"]],
+  ["a linearizable range", { kind: "range", key: a }, ["changes nothing", "needsLeader"]],
+  ["a serializable range", { kind: "range", key: a, serializable: true }, ["changes nothing", "allowedOnLearner"]],
+  ["a put", { kind: "put", key: a, value: a }, ["changes store", "needsLeader"]],
+  ["a txn of reads", txn({ kind: "range", key: a }), ["changes nothing", "needsLeader"]],
+  ["a txn that writes", txn({ kind: "put", key: a, value: a }), ["changes store", "needsLeader"]],
+  ["a question about alarms", { kind: "alarm", action: "get" }, ["changes nothing", "needsLeader"]],
+  ["a change of the members", { kind: "memberAdd", peerUrls: [] }, ["changes cluster", "needsLeader"]],
   ["a lock", { kind: "lock", name: a }, ["changes cluster", "waits"]],
-  ["the status", { kind: "status" }, ["changes nothing", "byLearner"]],
+  ["the status", { kind: "status" }, ["changes nothing", "allowedOnLearner"]],
 ])("%s", (_name, request, expected) => {
-  const held = (["asksLeader", "byLearner", "waits"] as const).filter((name) => ruleOf(request, name));
+  const held = (["needsLeader", "allowedOnLearner", "waits"] as const).filter((name) => ruleOf(request, name));
   const changes = ruleOf(request, "changes");
   expect([`changes ${changes}`, ...held]).toEqual(expected);
 });

@@ -11,7 +11,7 @@ import {
   encodeConfChange,
   encodeConfState,
   encodeMessage,
-  messageFault,
+  validateMessage,
   writeMessage,
 } from "../../../src/raft/codec.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
@@ -215,7 +215,7 @@ describe("decodeMessage", () => {
       expect(error).toBeInstanceOf(RangeError);
       return;
     }
-    expect(messageFault(decoded)).toBeUndefined();
+    expect(validateMessage(decoded)).toBeUndefined();
     expect(encodeMessage(decoded)).toEqual(bytes);
   }
 

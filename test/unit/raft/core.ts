@@ -158,7 +158,7 @@ export class Core {
   }
 
   get placed(): { ref: number; index: number }[] {
-    return this.readys.flatMap(({ placed }) => placed.map(({ ref, id }) => ({ ref, index: id.index })));
+    return this.readys.flatMap(({ appended: placed }) => placed.map(({ ref, id }) => ({ ref, index: id.index })));
   }
 
   get dropped(): { ref: number; reason: string }[] {

@@ -53,7 +53,7 @@ export class Disk {
       this.entries = [];
       this.state = snapshot;
     }
-    if (batch.cutFrom !== undefined) this.#cut(batch.cutFrom);
+    if (batch.truncateFrom !== undefined) this.#cut(batch.truncateFrom);
     if (batch.entries.length > 0) {
       this.#cut(batch.entries[0]!.index);
       if (batch.entries[0]!.index !== this.last + 1) throw new Error("W3: a hole in the log on disk");
@@ -241,7 +241,7 @@ export class Group {
       if (this.options.trace) printReady(node.id, ready, (line) => this.say(line));
       for (const { to, message } of ready.messages) this.send(node, to, message);
       node.queue.push(...ready.committed);
-      for (const { ref, id } of ready.placed) this.#settle(ref, () => this.placed.set(ref, id));
+      for (const { ref, id } of ready.appended) this.#settle(ref, () => this.placed.set(ref, id));
       for (const { ref, reason } of ready.dropped) this.#settle(ref, () => this.dropped.set(ref, reason));
       for (const { ref, index } of ready.reads) this.#served(ref, index);
       for (const { ref } of ready.readsDropped) this.#served(ref, undefined);
@@ -362,7 +362,7 @@ export class Group {
   release(node: SimNode, trailing: number): void {
     const index = node.disk.state.applied - trailing;
     if (index <= node.disk.base.index || node.installing || node.arrived.size > 0) return;
-    node.raft.release(logIndex(index));
+    node.raft.compact(logIndex(index));
     node.disk.release(index);
     this.pump(node);
   }

@@ -39,15 +39,15 @@ describe("RaftLog", () => {
     const some = log([0, 0], [1, 1, 1]);
     some.append(entry(4, 1));
     some.truncateFrom(4);
-    expect(some.takeUnwritten()).toEqual({ cutFrom: undefined, entries: [] });
+    expect(some.takeUnwritten()).toEqual({ truncateFrom: undefined, entries: [] });
     some.truncateFrom(3);
     some.append(entry(3, 2));
     some.truncateFrom(2);
     some.append(entry(2, 3));
     expect(some.hasUnwritten).toBe(true);
-    const { cutFrom, entries } = some.takeUnwritten();
-    expect([cutFrom, indexes(entries)]).toEqual([2, [2]]);
-    expect(some.takeUnwritten()).toEqual({ cutFrom: undefined, entries: [] });
+    const { truncateFrom, entries } = some.takeUnwritten();
+    expect([truncateFrom, indexes(entries)]).toEqual([2, [2]]);
+    expect(some.takeUnwritten()).toEqual({ truncateFrom: undefined, entries: [] });
     expect(some.hasUnwritten).toBe(false);
   });
 
@@ -56,22 +56,22 @@ describe("RaftLog", () => {
     some.reset({ index: at(3), term: term(4) });
     expect([some.lastIndex, some.lastTerm, some.termAt(4), some.termAt(2)]).toEqual([3, 4, undefined, undefined]);
     some.append(entry(4, 4));
-    expect(some.takeUnwritten().cutFrom).toBeUndefined();
+    expect(some.takeUnwritten().truncateFrom).toBeUndefined();
   });
 
   test("F5: a message holds what fits, and always one entry", () => {
     const some = log([0, 0], [1, 1, 1]);
     const size = entryBytes(some.entryAt(1)!);
-    expect(indexes(some.from(1, 1))).toEqual([1]);
-    expect(indexes(some.from(1, size * 2))).toEqual([1, 2]);
-    expect(indexes(some.from(2, 1000))).toEqual([2, 3]);
-    expect(some.from(4, 1000)).toEqual([]);
-    expect(() => log([5, 2], [3]).from(5, 100)).toThrow("F6");
+    expect(indexes(some.entriesFrom(1, 1))).toEqual([1]);
+    expect(indexes(some.entriesFrom(1, size * 2))).toEqual([1, 2]);
+    expect(indexes(some.entriesFrom(2, 1000))).toEqual([2, 3]);
+    expect(some.entriesFrom(4, 1000)).toEqual([]);
+    expect(() => log([5, 2], [3]).entriesFrom(5, 100)).toThrow("F6");
   });
 
   test("J3: what was handed out does not follow the log", () => {
     const some = log([0, 0], [1, 1]);
-    const before = some.from(1, 1000);
+    const before = some.entriesFrom(1, 1000);
     some.append(entry(3, 1));
     some.truncateFrom(2);
     expect(indexes(before)).toEqual([1, 2]);
@@ -86,7 +86,7 @@ describe("RaftLog", () => {
     expect(some.hasConfChange(0, 1)).toBe(false);
     expect(some.hasConfChange(0, 2)).toBe(true);
     expect(some.hasConfChange(2, 3)).toBe(false);
-    some.release(at(2));
+    some.compact(at(2));
     expect(some.hasConfChange(0, 3)).toBe(false);
     some.append(entry(4, 1, "", "confChange"));
     some.truncateFrom(4);
@@ -110,7 +110,7 @@ describe("RaftLog", () => {
     ["the empty log's end", [0, 0], [2, 2], [2, 1], 0],
   ];
   test.each(FLOORS)("A7, A9: floor finds %s", (_, base, terms, [index, of], expected) => {
-    expect(log(base, terms).floor(index, of)).toBe(expected);
+    expect(log(base, terms).findConflictByTerm(index, of)).toBe(expected);
   });
 
   test(`answers like an array would, through appends, cuts and releases (seed ${seed})`, () => {
@@ -138,7 +138,7 @@ describe("RaftLog", () => {
             slow = slow.slice(0, Math.max(from, base + 1));
           } else {
             const to = Math.min(last, base + next.release);
-            if (to > base) some.release(at(to));
+            if (to > base) some.compact(at(to));
             for (let i = base; i < to; i++) slow[i] = undefined;
             base = Math.max(base, to);
           }
@@ -148,7 +148,7 @@ describe("RaftLog", () => {
           for (let of = 0; of <= now; of++) {
             let expected = slow.length - 1;
             while (expected >= base && slow[expected]! > of) expected -= 1;
-            expect(some.floor(slow.length + 1, of)).toBe(Math.max(0, expected));
+            expect(some.findConflictByTerm(slow.length + 1, of)).toBe(Math.max(0, expected));
           }
         }
       }),

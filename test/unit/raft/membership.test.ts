@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
-import { changeConf, confFault, isMember, isVoter } from "../../../src/raft/membership.ts";
+import { changeConf, isMember, isVoter, validateConf } from "../../../src/raft/membership.ts";
 import type { ConfChange, ConfChangeStep, ConfState } from "../../../src/raft/membership-types.ts";
 import { majority } from "../../../src/raft/quorum.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -66,7 +66,7 @@ describe("changeConf", () => {
   test.each(CASES)("%s", (_, before, how, expected) => {
     const result = changeConf(before, how);
     expect(result.ok ? show(result.conf) : result.problem).toBe(expected);
-    if (result.ok) expect(confFault(result.conf)).toBeUndefined();
+    if (result.ok) expect(validateConf(result.conf)).toBeUndefined();
   });
 
   test(`every result is well formed, and consecutive quorums meet (seed ${seed})`, () => {
@@ -85,7 +85,7 @@ describe("changeConf", () => {
         for (const how of changes) {
           const result = changeConf(now, how);
           if (!result.ok) continue;
-          expect(confFault(result.conf)).toBeUndefined();
+          expect(validateConf(result.conf)).toBeUndefined();
           expect(quorumsMeet(now, result.conf)).toBe(true);
           now = result.conf;
         }
@@ -119,11 +119,11 @@ describe("confFault", () => {
     ["autoLeave alone", { ...three, autoLeave: true }, "autoLeave"],
   ];
   test.each(BAD)("V9: names %s", (_, bad, expected) => {
-    expect(confFault(bad)).toContain(expected);
+    expect(validateConf(bad)).toContain(expected);
   });
 
   test("a joining member's empty configuration is fine (M12)", () => {
-    expect(confFault(conf([]))).toBeUndefined();
+    expect(validateConf(conf([]))).toBeUndefined();
   });
 });
 

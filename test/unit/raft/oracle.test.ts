@@ -27,7 +27,7 @@ describe("the oracle", () => {
     const batch = (text: string, prev: number) => ({
       seq: 1,
       hardState: some.node(1).disk.hardState,
-      cutFrom: undefined,
+      truncateFrom: undefined,
       entries: [entry(prev + 1, 2, text)],
       install: undefined,
       messagesAfter: [],

@@ -106,7 +106,7 @@ export class Oracle {
   }
 
   batch(node: SimNode, batch: PersistBatch): void {
-    if (batch.cutFrom !== undefined) this.counts.truncations += 1;
+    if (batch.truncateFrom !== undefined) this.counts.truncations += 1;
     for (let i = 0; i < batch.entries.length; i++) {
       const entry = batch.entries[i]!;
       const before = i > 0 ? batch.entries[i - 1]!.term : node.raft.termAt((entry.index - 1) as typeof entry.index);

@@ -54,7 +54,7 @@ export function printReady(id: MemberId, ready: Ready, say: (line: string) => vo
   if (ready.soft !== undefined) {
     say(`${id} is ${ready.soft.role} t${ready.soft.term} leader ${ready.soft.leader ?? "none"}`);
   }
-  for (const { ref, id: at } of ready.placed) say(`${id} placed #${ref} at ${at.index}@${at.term}`);
+  for (const { ref, id: at } of ready.appended) say(`${id} placed #${ref} at ${at.index}@${at.term}`);
   for (const { ref, reason } of ready.dropped) say(`${id} dropped #${ref} ${reason}`);
   for (const { ref, index } of ready.reads) say(`${id} reads #${ref} at ${index}`);
   for (const { ref, reason } of ready.readsDropped) say(`${id} dropped read #${ref} ${reason}`);
@@ -66,7 +66,7 @@ export function printReady(id: MemberId, ready: Ready, say: (line: string) => vo
 
 export function printBatch(id: MemberId, batch: PersistBatch): string {
   const { term, votedFor, commit } = batch.hardState;
-  const cut = batch.cutFrom === undefined ? "" : ` cut ${batch.cutFrom}`;
+  const cut = batch.truncateFrom === undefined ? "" : ` cut ${batch.truncateFrom}`;
   const install = batch.install === undefined ? "" : ` install ${batch.install.index}@${batch.install.term}`;
   const entries = batch.entries.map((e) => `${e.index}@${e.term}`).join(", ");
   return `${id} writes t${term} vote ${votedFor ?? "none"} commit ${commit}${cut}${install} [${entries}]`;

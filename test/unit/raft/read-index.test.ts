@@ -23,7 +23,7 @@ describe("ReadRounds", () => {
   test("R1: parked reads get their index when they are released", () => {
     const rounds = new ReadRounds();
     rounds.parked.push(read(1, 3));
-    rounds.release(at(8));
+    rounds.unpark(at(8));
     rounds.begin();
     expect(rounds.confirm(1)).toEqual([read(1, 8)]);
   });

@@ -559,7 +559,7 @@ describe("a write to disk", () => {
   test("W1-W3: term, vote, cut and entries are one batch", () => {
     const core = new Core({ log: [1, 1, 1], commit: 1 }).step(2, append(3, [1, 1], [3, 3], { commit: at(2) }));
     const batch = core.begin()!;
-    expect(batch).toMatchObject({ seq: 1, hardState: { term: 3, votedFor: undefined, commit: 2 }, cutFrom: 2 });
+    expect(batch).toMatchObject({ seq: 1, hardState: { term: 3, votedFor: undefined, commit: 2 }, truncateFrom: 2 });
     expect(batch.entries.map(({ index, term: t }) => [index, t])).toEqual([
       [2, 3],
       [3, 3],

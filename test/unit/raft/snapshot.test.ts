@@ -26,7 +26,7 @@ describe("a follower that is sent a snapshot", () => {
     const batch = core.begin()!;
     expect(batch).toMatchObject({
       install: { index: 9, term: 2 },
-      cutFrom: undefined,
+      truncateFrom: undefined,
       entries: [],
       hardState: { commit: 9 },
     });
@@ -135,7 +135,7 @@ describe("a leader whose log no longer reaches back", () => {
     const core = leader();
     core.raft.propose([1, 2, 3].map((ref) => ({ ref, data: EMPTY })));
     acknowledgeAll(core, core.settle(), [3]);
-    core.raft.release(at(4));
+    core.raft.compact(at(4));
     core.step(3, beat(1));
     core.take();
     core.step(3, refused(1, 4, core.session(3), [1, 1]));
@@ -234,15 +234,15 @@ describe("a leader whose log no longer reaches back", () => {
 describe("release", () => {
   test("K1: never beyond what is applied", () => {
     const core = new Core({ log: [1, 1], commit: 1, applied: 1 });
-    expect(() => core.raft.release(at(2))).toThrow("K1");
-    core.raft.release(at(1));
+    expect(() => core.raft.compact(at(2))).toThrow("K1");
+    core.raft.compact(at(1));
     expect(core.raft.status().base).toEqual({ index: 1, term: 1 });
-    core.raft.release(at(1));
+    core.raft.compact(at(1));
   });
 
   test("waits while a snapshot is being installed", () => {
     const core = new Core({ log: [1, 1], commit: 2, applied: 2 }).step(2, install(3, [9, 3]));
-    core.raft.release(at(1));
+    core.raft.compact(at(1));
     expect(core.raft.status().base.index).toBe(9);
   });
 

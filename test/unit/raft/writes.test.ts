@@ -34,9 +34,9 @@ describe("Writes", () => {
   test("W5, B17: an old completion does not vouch for what took the place of its entries", () => {
     const some = writes(1);
     const first = some.add(term(1), undefined, undefined, 5);
-    some.clip(2); // a new leader's entries go in at 3
+    some.truncateAfter(2); // a new leader's entries go in at 3
     const second = some.add(term(2), undefined, undefined, 4);
-    some.clip(2); // and another's, the same as the first
+    some.truncateAfter(2); // and another's, the same as the first
     some.persisted(first);
     expect(some.durableIndex).toBe(2);
     some.persisted(second);
@@ -47,7 +47,7 @@ describe("Writes", () => {
 
   test("W5: a cut that no write has taken yet lowers what is durable at once", () => {
     const some = writes(7);
-    some.clip(4);
+    some.truncateAfter(4);
     expect(some.durableIndex).toBe(4);
   });
 

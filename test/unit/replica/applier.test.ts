@@ -31,10 +31,10 @@ function applierOf(onApplied: (index: number) => void, isFull: () => boolean = (
   const failures: unknown[] = [];
   const host: ApplierHost = {
     decoded: () => undefined,
-    wanted: () => false,
+    isAwaited: () => false,
     isFull,
     onApplied: (_, entry) => onApplied(entry.index),
-    onTurn: () => {},
+    onIterationEnd: () => {},
     onFailure: (error) => failures.push(error),
   };
   return { world, state, failures, applier: new Applier(openMachine(state), world.clock, host) };
@@ -93,11 +93,11 @@ test("nothing is applied while too much waits for a flush; boundaries are met al
   await rig.world.runFor(1_000);
   expect([applied, rig.applier.backlog]).toEqual([100, KEYS + 1 - 100]);
   await rig.world.settle(new Promise<void>((resolve) => rig.applier.atBoundary(resolve)));
-  rig.applier.proceed();
+  rig.applier.resume();
   await rig.world.runFor(1_000);
   expect(applied).toBe(100);
   full = false;
-  rig.applier.proceed();
+  rig.applier.resume();
   expect(await rig.world.until(() => applied === KEYS + 1, 1_000)).toBe(true);
   expect(rig.failures).toEqual([]);
 });

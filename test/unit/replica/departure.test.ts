@@ -3,7 +3,7 @@ import type { StoreError } from "../../../src/base/errors.ts";
 import { memberId } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { ConfState } from "../../../src/raft/membership-types.ts";
-import { Departure } from "../../../src/replica/removal.ts";
+import { Removal } from "../../../src/replica/removal.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 
 const [self, other, third] = [memberId(0xa1n), memberId(0xb2n), memberId(0xc3n)];
@@ -16,18 +16,18 @@ function removed(start: ConfState, leads = false, by: "applied" | "informed" = "
   const now = { conf: start, leads };
   const warned: string[] = [];
   let ended: StoreError | undefined;
-  const departure = new Departure({
+  const departure = new Removal({
     ...{ self, name: "n1", clock, electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 },
     log: { ...silent, warn: (_, message) => void warned.push(message) },
     conf: () => now.conf,
-    leads: () => now.leads,
+    isLeader: () => now.leads,
     isRunning: () => true,
-    end: (error) => {
+    stop: (error) => {
       ended = error;
     },
   });
   departure.removed(by);
-  const refusal = (): string | undefined => (departure.waits ? departure.refusal().message : undefined);
+  const refusal = (): string | undefined => (departure.rejectsCallers ? departure.rejection().message : undefined);
   return { departure, now, warned, refusal, ended: () => ended?.message, runTo: (ms: number) => run(clock, ms) };
 }
 

@@ -60,7 +60,7 @@ test("a write that fails ends the member: nothing was answered, and everybody wh
   await member.world.runFor(50);
   member.disk.failNextWrite("DISK_FULL", "wal");
   member.hear(append(1));
-  const noted = member.driver.noteMember(memberId(9n));
+  const noted = member.driver.recordSeenMember(memberId(9n));
   await expect(member.world.settle(noted)).rejects.toMatchObject({ code: "STOPPED" });
   expect(member.failures).toEqual([expect.objectContaining({ code: "DISK_FULL" })]);
   // It stays silent, whatever comes.

@@ -5,8 +5,12 @@ import { expectGoldenLines } from "../../support/golden.ts";
 import { conf } from "../../support/storage.ts";
 
 const HELLOS = {
-  "without data": { holdsData: false, noted: [], clusterId: NO_CLUSTER },
-  "with data": { holdsData: true, noted: [memberId(7n), memberId(0xffff_ffff_ffff_ffffn)], clusterId: clusterId(5n) },
+  "without data": { holdsData: false, seenMembers: [], clusterId: NO_CLUSTER },
+  "with data": {
+    holdsData: true,
+    seenMembers: [memberId(7n), memberId(0xffff_ffff_ffff_ffffn)],
+    clusterId: clusterId(5n),
+  },
 };
 const header = {
   ...{ kind: "installSnapshot" as const, term: term(3), session: 9, index: logIndex(8), snapshotTerm: term(2), conf },

@@ -11,6 +11,8 @@ test("no message with long values is refused because earlier ones are still on t
     leader.handle({ kind: "put", key: encodeUtf8(`k${i}`), value: new Uint8Array(64 << 10) }, { timeoutMs: 60_000 }),
   );
   await world.settle(Promise.all(puts));
-  const refused = servers.flatMap((server) => server.measured().counts.peers.map(({ sendFailures }) => sendFailures));
+  const refused = servers.flatMap((server) =>
+    server.metricSources().counts.peers.map(({ sendFailures }) => sendFailures),
+  );
   expect(refused).toEqual(refused.map(() => 0));
 });

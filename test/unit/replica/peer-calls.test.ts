@@ -134,7 +134,7 @@ describe("a call", () => {
       3_000,
     ],
     ["not when the same still leads", KEEP_ALIVE, (rig) => rig.a.leaderChanged(B), "TIMEOUT", "rejected", 3_000],
-    ["when the member stops", PROMOTE, (rig) => rig.a.endAll(), "STOPPED", "unknown", 100],
+    ["when the member stops", PROMOTE, (rig) => rig.a.failAll(), "STOPPED", "unknown", 100],
   ];
   test.each(ends)("without an answer ends %s", async (_name, request, happens, code, outcome, afterMs) => {
     const rig = new Rig();

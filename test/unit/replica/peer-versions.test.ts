@@ -11,36 +11,36 @@ function opened(linearizable: () => Promise<void> = async () => {}) {
   const world = new SimulatedWorld({ seed: 1 });
   const replica = { machine: { members: () => [self, b, c].map((id) => ({ id })) }, linearizable };
   const versions = new PeerVersions({ self, clock: world.clock, electionTimeoutMs: 1_000, replica });
-  versions.heard(b, 3);
+  versions.record(b, 3);
   return { world, versions };
 }
 
 test("a newer form is not used while a member has named an older version", () => {
   const { versions } = opened();
-  expect(versions.allRead(3)).toBeUndefined();
-  versions.heard(c, 2);
-  expect(versions.allRead(3)).toBe(false);
-  versions.heard(c, 4);
-  expect(versions.allRead(3)).toBe(true);
+  expect(versions.allSupport(3)).toBeUndefined();
+  versions.record(c, 2);
+  expect(versions.allSupport(3)).toBe(false);
+  versions.record(c, 4);
+  expect(versions.allSupport(3)).toBe(true);
 });
 
 test("an older member that connects soon after the start is waited for", async () => {
   const { world, versions } = opened();
-  world.clock.after(900, () => versions.heard(c, 2));
+  world.clock.after(900, () => versions.record(c, 2));
   await world.settle(versions.settle(3, 5_000));
-  expect(versions.allRead(3)).toBe(false);
+  expect(versions.allSupport(3)).toBe(false);
 });
 
 test("a member that is down does not switch a newer form off", async () => {
   const { world, versions } = opened();
   expect(await world.settle(outcome(versions.settle(3, 500)))).toBe("TIMEOUT");
   await world.settle(versions.settle(3, 5_000));
-  expect(versions.allRead(3)).toBe(true);
+  expect(versions.allSupport(3)).toBe(true);
 });
 
 test("without a leader, the versions of the others stay unknown", async () => {
   const { world, versions } = opened(() => Promise.reject(new StoreError("TIMEOUT")));
   await world.runFor(10_000);
   expect(await world.settle(outcome(versions.settle(3, 15_000)))).toBe("TIMEOUT");
-  expect(versions.allRead(3)).toBeUndefined();
+  expect(versions.allSupport(3)).toBeUndefined();
 });

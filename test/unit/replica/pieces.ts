@@ -14,12 +14,12 @@ import { Raft } from "../../../src/raft/raft.ts";
 import { Applier } from "../../../src/replica/applier.ts";
 import { Driver } from "../../../src/replica/driver.ts";
 import { Flusher } from "../../../src/replica/flusher.ts";
-import { CONF_KEY, loadMachine } from "../../../src/replica/loading.ts";
+import { CONF_KEY, loadStateMachine } from "../../../src/replica/loading.ts";
 import { type Proposal, Proposals } from "../../../src/replica/proposals.ts";
 import { Reads } from "../../../src/replica/reads.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { sealEnvelope } from "../../../src/state-machine/entry-codec.ts";
-import type { Applied, Machine } from "../../../src/state-machine/state-machine.ts";
+import type { Applied, StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { createDataDir, type DataDir, openDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { decodeFrame, encodeFrame } from "../../../src/transport/frame.ts";
@@ -74,7 +74,7 @@ export class Pieces {
     });
     await world.settle(creating);
     const dir = await world.settle(openDataDir(disk, { checksum, log, clock }));
-    const machine = await world.settle(loadMachine(dir.state, booted));
+    const machine = await world.settle(loadStateMachine(dir.state, booted));
     return new Pieces(world, host.disk, { ...booted, log }, warnings, dir, machine, conf);
   }
 
@@ -84,7 +84,7 @@ export class Pieces {
     { clock, log }: World,
     warnings: string[],
     dir: DataDir,
-    machine: Machine,
+    machine: StateMachine,
     conf: Raft["conf"],
   ) {
     this.world = world;
@@ -106,16 +106,16 @@ export class Pieces {
     };
     this.applier = new Applier(machine, clock, {
       decoded: this.proposals.decoded,
-      wanted: () => true,
+      isAwaited: () => true,
       isFull: () => this.flusher.isOverfull,
       onApplied: (applied, entry) => {
         this.proposals.applied(applied);
         if (applied.isLast) this.flusher.entryApplied(entry.index, applied.position + 1, entry.data.length);
       },
-      onTurn: (index) => {
+      onIterationEnd: (index) => {
         this.raft.applied(index);
         this.reads.applied(index);
-        this.driver.poke();
+        this.driver.wake();
       },
       onFailure,
     });
@@ -133,7 +133,7 @@ export class Pieces {
         },
       },
       {
-        onSoft() {},
+        onSoftState() {},
         onSnapshots() {},
         prepareInstall: () => Promise.reject(new Error("no test installs a snapshot")),
         installed() {},
@@ -142,8 +142,13 @@ export class Pieces {
     );
     this.flusher = new Flusher(dir.state, {
       ...{ raft, wal: dir.wal, clock, applier, flushIntervalMs: FLUSH_MS, flushBytes: FLUSH_BYTES },
-      ...{ trailingEntries: TRAILING, trailingBytes: FLUSH_BYTES, followerBytes: 1 << 20, sessionBytes: 1 << 20 },
-      sessionIndex: () => undefined,
+      ...{
+        trailingEntries: TRAILING,
+        trailingBytes: FLUSH_BYTES,
+        followerRetainBytes: 1 << 20,
+        snapshotRetainBytes: 1 << 20,
+      },
+      snapshotIndex: () => undefined,
       observe: () => {
         this.flushes += 1;
       },
@@ -182,7 +187,7 @@ export class Pieces {
   async leadOthers(): Promise<void> {
     this.driver.start();
     this.raft.campaign();
-    this.driver.poke();
+    this.driver.wake();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
       const asked = kind === "voteResponse" ? "requestVote" : "requestPreVote";
       await this.world.until(() => this.answers(asked).length > 0, 1_000);
@@ -202,7 +207,7 @@ export class Pieces {
 
   hear(message: Message): void {
     this.driver.onMessage(OTHER, encodeMessage(message));
-    this.driver.poke();
+    this.driver.wake();
   }
 
   answers<K extends Message["kind"]>(kind: K): readonly Extract<Message, { readonly kind: K }>[] {

@@ -20,8 +20,8 @@ test("a proposal is waited for until it is answered or given up, placed in this 
   const placed = add(100);
   const forwarded = add(100);
   const late = add(1);
-  proposals.placed(proposals.handOver([placed.proposal], undefined).ref, { index: logIndex(1), term: term(1) });
-  expect([placed, forwarded, late].map(({ proposal }) => proposals.waits(proposal.envelope))).toEqual([
+  proposals.appended(proposals.proposeBatch([placed.proposal], undefined).ref, { index: logIndex(1), term: term(1) });
+  expect([placed, forwarded, late].map(({ proposal }) => proposals.isPending(proposal.envelope))).toEqual([
     true,
     true,
     true,
@@ -36,10 +36,10 @@ test("a proposal is waited for until it is answered or given up, placed in this 
   // Another run's, or another member's, with the same number.
   proposals.applied({ ...applied, envelope: { ...envelope, incarnation: 2 } });
   proposals.applied({ ...applied, envelope: { ...envelope, proposer: memberId(9n) } });
-  expect(proposals.waits(forwarded.proposal.envelope)).toBe(true);
+  expect(proposals.isPending(forwarded.proposal.envelope)).toBe(true);
   proposals.applied(applied);
   expect(await forwarded.settled).toBe(applied);
-  expect([placed, forwarded, late].map(({ proposal }) => proposals.waits(proposal.envelope))).toEqual([
+  expect([placed, forwarded, late].map(({ proposal }) => proposals.isPending(proposal.envelope))).toEqual([
     true,
     false,
     false,
@@ -49,7 +49,7 @@ test("a proposal is waited for until it is answered or given up, placed in this 
 class Rig {
   readonly proposals = new Proposals(3);
 
-  /** `onlyIn`: what a leader proposes for itself, which has no deadline. */
+  /** `onlyInTerm`: what a leader proposes for itself, which has no deadline. */
   add(deadline: number = Infinity): {
     readonly ref: number;
     readonly end: Promise<unknown>;
@@ -64,14 +64,14 @@ class Rig {
 
   place(index: number, at: number, deadline?: number): ReturnType<Rig["add"]> {
     const added = this.add(deadline);
-    const { ref } = this.proposals.handOver([added.proposal], undefined);
-    this.proposals.placed(ref, { index: logIndex(index), term: term(at) });
+    const { ref } = this.proposals.proposeBatch([added.proposal], undefined);
+    this.proposals.appended(ref, { index: logIndex(index), term: term(at) });
     return added;
   }
 
   forward(at: number): ReturnType<Rig["add"]> {
     const added = this.add();
-    this.proposals.handOver([added.proposal], term(at));
+    this.proposals.proposeBatch([added.proposal], term(at));
     return added;
   }
 }
@@ -90,7 +90,7 @@ test("what was placed in an older term is certainly lost once a newer term's ent
   const written = rig.place(9, 3);
   rig.proposals.newTermApplied(term(3));
   expect(await cut.end).toMatchObject({ code: "LEADER_CHANGED", outcome: "rejected" });
-  expect(rig.proposals.waits(written.proposal.envelope)).toBe(true);
+  expect(rig.proposals.isPending(written.proposal.envelope)).toBe(true);
   expect(rig.proposals.decoded(logIndex(9), term(3))).toBeDefined();
 });
 
@@ -99,7 +99,7 @@ test("what was handed to another member's log may have been written there, thoug
   const [old, fresh] = [rig.forward(1), rig.forward(2)];
   rig.proposals.newTermApplied(term(2));
   expect(await old.end).toMatchObject({ code: "LEADER_CHANGED", outcome: "unknown" });
-  expect(rig.proposals.waits(fresh.proposal.envelope)).toBe(true);
+  expect(rig.proposals.isPending(fresh.proposal.envelope)).toBe(true);
 });
 
 test("a proposal that was handed over may be applied after its deadline", async () => {
@@ -117,14 +117,14 @@ test("a snapshot ends what may be in it, and what can no longer come", async () 
   expect(await inside.end).toMatchObject({ code: "LEADER_CHANGED", outcome: "unknown" });
   expect(await beyond.end).toMatchObject({ code: "LEADER_CHANGED", outcome: "rejected" });
   expect(await forwarded.end).toMatchObject({ code: "LEADER_CHANGED", outcome: "unknown" });
-  expect(rig.proposals.waits(fresh.proposal.envelope)).toBe(true);
+  expect(rig.proposals.isPending(fresh.proposal.envelope)).toBe(true);
 });
 
 test("what nobody waits for any more does not gather while there is no leader", () => {
   const rig = new Rig();
   for (let i = 0; i < 100; i++) {
     const { proposal } = rig.add(i);
-    rig.proposals.dropped(rig.proposals.handOver([proposal], undefined).ref, "noLeader");
+    rig.proposals.dropped(rig.proposals.proposeBatch([proposal], undefined).ref, "noLeader");
     rig.proposals.expire(i);
   }
   expect([rig.proposals.count, rig.proposals.parkedCount]).toEqual([0, 0]);
@@ -134,7 +134,7 @@ describe("a group", () => {
   test("that the core refused is offered again whole, without those that nobody waits for", async () => {
     const rig = new Rig();
     const [a, b, c] = [rig.add(), rig.add(1), rig.add()];
-    const group = rig.proposals.handOver([a.proposal, b.proposal, c.proposal], term(1));
+    const group = rig.proposals.proposeBatch([a.proposal, b.proposal, c.proposal], term(1));
     rig.proposals.expire(1);
     expect(await b.end).toMatchObject({ code: "TIMEOUT", outcome: "unknown" });
     rig.proposals.dropped(group.ref, "noLeader");
@@ -142,13 +142,13 @@ describe("a group", () => {
     // It was not executed, so a newer term ends nothing. A refusal that comes twice does nothing.
     rig.proposals.newTermApplied(term(2));
     rig.proposals.dropped(group.ref, "notMember");
-    expect([a, b, c].map(({ proposal }) => rig.proposals.waits(proposal.envelope))).toEqual([true, false, true]);
+    expect([a, b, c].map(({ proposal }) => rig.proposals.isPending(proposal.envelope))).toEqual([true, false, true]);
   });
 
   test("is lost whole when another term's entry is committed at its place", async () => {
     const rig = new Rig();
     const [a, b] = [rig.add(), rig.add()];
-    rig.proposals.placed(rig.proposals.handOver([a.proposal, b.proposal], undefined).ref, {
+    rig.proposals.appended(rig.proposals.proposeBatch([a.proposal, b.proposal], undefined).ref, {
       index: logIndex(9),
       term: term(1),
     });

@@ -11,7 +11,7 @@ test("as many as there may be wait through refusals and retries, one more is ref
   let answered = 0;
   const waits = Array.from({ length: MOST }, () => reads.wait(1_000).then(() => answered++));
   await expect(reads.wait(1_000)).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS", outcome: "rejected" });
-  reads.refused(reads.begin(0)!, 0);
+  reads.dropped(reads.begin(0)!, 0);
   reads.leaderChanged();
   const ref = reads.begin(10)!;
   reads.expire(600); // asked again after a while, each still waiting
@@ -27,7 +27,7 @@ test("as many as there may be wait through refusals and retries, one more is ref
 test("the end answers everybody", async () => {
   const reads = new Reads(1);
   const waits = Array.from({ length: MOST }, () => reads.wait(1_000).catch((error: unknown) => error));
-  reads.endAll(new StoreError("STOPPED"));
+  reads.failAll(new StoreError("STOPPED"));
   const answers = await Promise.all(waits);
   expect(answers.every((answer) => StoreError.is(answer, "STOPPED"))).toBe(true);
   expect(reads.count).toBe(0);

@@ -7,9 +7,9 @@ import { decodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
-import { NOBODY } from "../../../src/protocol/identity.ts";
+import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import { restoreDataDir } from "../../../src/replica/restore.ts";
-import { type Machine, MachineLoader } from "../../../src/state-machine/state-machine.ts";
+import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
 import { type DataDir, leftoversOfCreation, openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { FastClock } from "../../support/clock.ts";
 import { seededRandom } from "../../support/random.ts";
@@ -55,10 +55,10 @@ const restore = (disk: Disk, withoutUsers?: boolean) =>
   });
 
 /** Opens it as a member does, and says what is in it. */
-async function survey(disk: Disk): Promise<{ records: Map<string, number>; machine: Machine; dir: DataDir }> {
+async function survey(disk: Disk): Promise<{ records: Map<string, number>; machine: StateMachine; dir: DataDir }> {
   const dir = await openDataDir(disk, { checksum });
   const records = new Map<string, number>();
-  const loader = new MachineLoader(new Uint8Array(8));
+  const loader = new StateMachineLoader(new Uint8Array(8));
   await dir.state.scan((key, value) => {
     records.set(toHex(key), checksum(value));
     loader.record(key, value);
@@ -104,15 +104,15 @@ test("a restored state: revisions moved on and compacted, leases whole again, me
 
 test("a restored cluster has its users, and still asks who calls", () => {
   const { users, access } = whole.machine;
-  expect([users.isOn, users.userNames(), users.revision]).toEqual([true, ["root"], 3]);
-  expect(access.refusal(NOBODY, { kind: "range", key: bytes("k1") })).toMatchObject({ code: "UNAUTHENTICATED" });
+  expect([users.isEnabled, users.userNames(), users.revision]).toEqual([true, ["root"], 3]);
+  expect(access.authorize(ANONYMOUS, { kind: "range", key: bytes("k1") })).toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
 test("a cluster that is restored without users is open to everybody", async () => {
   const disk = newDisk(seed);
   await restore(disk, true);
   const { machine, dir } = await survey(disk);
-  expect([machine.users.isOn, machine.users.userNames()]).toEqual([false, []]);
+  expect([machine.users.isEnabled, machine.users.userNames()]).toEqual([false, []]);
   await dir.close();
 });
 

@@ -3,9 +3,9 @@ import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LogIndex, leaseId, logIndex, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
-import { Revokes } from "../../../src/replica/pending-revokes.ts";
+import { PendingRevokes } from "../../../src/replica/pending-revokes.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
-import { encodeEnvelope, mayShare } from "../../../src/state-machine/entry-codec.ts";
+import { canBatch, encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import { envelopeOf } from "../../support/state.ts";
 
 const [ONE, OTHER] = [leaseId(1n), leaseId(2n)];
@@ -14,28 +14,28 @@ const revoke: Command = { kind: "leaseRevoke", id: ONE };
 
 /** A log that begins at index 1, and may grow. */
 function revokesOf(log: readonly Command[]): (lease: bigint, applied: number, index: number) => boolean {
-  const revokes = new Revokes((index: LogIndex): Entry | undefined => {
+  const revokes = new PendingRevokes((index: LogIndex): Entry | undefined => {
     const command = log[index - 1];
     return command && { index, term: term(1), kind: "normal", data: encodeEnvelope(envelopeOf(command)) };
   });
-  return (lease, applied, index) => revokes.mayEnd(leaseId(lease), logIndex(applied), logIndex(index));
+  return (lease, applied, index) => revokes.mayRevoke(leaseId(lease), logIndex(applied), logIndex(index));
 }
 
 test("a lease may end by each of its revokes that is not applied, and by no other entry", () => {
-  const mayEnd = revokesOf([put, revoke, put, revoke, put]);
-  expect([mayEnd(ONE, 0, 1), mayEnd(OTHER, 0, 1)]).toEqual([false, false]);
-  expect([mayEnd(ONE, 0, 3), mayEnd(OTHER, 0, 3)]).toEqual([true, false]);
-  expect([mayEnd(ONE, 1, 5), mayEnd(ONE, 3, 5), mayEnd(ONE, 4, 5)]).toEqual([true, true, false]);
+  const mayRevoke = revokesOf([put, revoke, put, revoke, put]);
+  expect([mayRevoke(ONE, 0, 1), mayRevoke(OTHER, 0, 1)]).toEqual([false, false]);
+  expect([mayRevoke(ONE, 0, 3), mayRevoke(OTHER, 0, 3)]).toEqual([true, false]);
+  expect([mayRevoke(ONE, 1, 5), mayRevoke(ONE, 3, 5), mayRevoke(ONE, 4, 5)]).toEqual([true, true, false]);
 });
 
 test("an entry that this member does not know to be committed may be anything", () => {
   const log = [put];
-  const mayEnd = revokesOf(log);
-  expect(mayEnd(ONE, 0, 2)).toBe(true);
+  const mayRevoke = revokesOf(log);
+  expect(mayRevoke(ONE, 0, 2)).toBe(true);
   log.push(put);
-  expect(mayEnd(ONE, 0, 2)).toBe(false);
+  expect(mayRevoke(ONE, 0, 2)).toBe(false);
 });
 
 test("a revoke shares its entry with nothing: that is where it is looked for", () => {
-  expect(mayShare(revoke, 40)).toBe(false);
+  expect(canBatch(revoke, 40)).toBe(false);
 });

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { memberId, term } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { type ReceiverHost, SnapshotReception, SnapshotSender } from "../../../src/replica/snapshots.ts";
+import { type ReceiverHost, SnapshotAcceptor, SnapshotSender } from "../../../src/replica/snapshots.ts";
 import { KEY_SPACE } from "../../../src/state-machine/state-store.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
@@ -45,7 +45,7 @@ class Stream {
 }
 
 async function rig(
-  arrived: ReceiverHost["arrived"] = async (_from, _message, state) => state.close(),
+  arrived: ReceiverHost["onReceived"] = async (_from, _message, state) => state.close(),
   gone: () => boolean = () => false,
 ) {
   const world = new SimulatedWorld({ seed: 4 });
@@ -57,12 +57,12 @@ async function rig(
   const records = Array.from({ length: 40 }, (_, i) => [keyOf(i), new Uint8Array(60_000)] as const);
   await world.settle(createState(sending.disk, "state-1", at(50, 2), records, checksum));
   const state = await world.settle(StateBackend.open({ disk: sending.disk, generation: 1, checksum }));
-  const reception = new SnapshotReception(receiving, STALL_MS, {
+  const reception = new SnapshotAcceptor(receiving, STALL_MS, {
     generation: () => 1,
     installing: () => false,
     applied: () => at(1, 1).index,
-    contact: () => {},
-    arrived,
+    onContact: () => {},
+    onReceived: arrived,
   });
   let stream = new Stream(world);
   const ends: string[] = [];
@@ -85,9 +85,9 @@ async function rig(
         const snapshot = state.snapshot();
         return {
           ...snapshot,
-          stream: (session, takesBlocks) => {
-            forms.push(takesBlocks === true ? "blocks" : "single revisions");
-            return snapshot.stream(session, takesBlocks);
+          stream: (session, acceptsBlocks) => {
+            forms.push(acceptsBlocks === true ? "blocks" : "single revisions");
+            return snapshot.stream(session, acceptsBlocks);
           },
         };
       },

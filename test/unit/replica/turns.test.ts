@@ -25,7 +25,7 @@ test("a caller that repeats a refused command at once does not keep the event lo
   const put = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("1") } as const;
   const repeat = async (): Promise<void> => {
     for (; attempts < 20; attempts++) {
-      const refused = replica.propose(put, clock.now() + 1_000, { onlyIn: term(99) });
+      const refused = replica.propose(put, clock.now() + 1_000, { onlyInTerm: term(99) });
       await refused.catch((error: unknown) => expect(error).toMatchObject({ code: "NOT_LEADER" }));
     }
   };

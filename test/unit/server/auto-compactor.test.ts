@@ -41,9 +41,9 @@ class Rig {
         get soft() {
           return rig.soft;
         },
-        propose: async (command, _deadline, { onlyIn } = {}): Promise<Applied> => {
+        propose: async (command, _deadline, { onlyInTerm } = {}): Promise<Applied> => {
           if (command.kind !== "compact") return expect.fail("a compactor only compacts");
-          expect(onlyIn).toBe(this.soft.term);
+          expect(onlyInTerm).toBe(this.soft.term);
           this.compacted.push({ atMs: clock.now(), revision: command.revision });
           await this.held?.promise;
           if (this.refusal !== undefined && this.refusal.code !== "COMPACTED") throw this.refusal;
@@ -217,7 +217,7 @@ describe("a cluster that compacts by itself", () => {
       await world.settle(cluster.server(cluster.leader!)!.handle(request, { timeoutMs: 5_000 }));
     };
     const compactRevisions = (): number[] =>
-      cluster.names.map((name) => cluster.server(name)!.measured().replica.machine.compactRevision);
+      cluster.names.map((name) => cluster.server(name)!.metricSources().replica.machine.compactRevision);
     for (let second = 0; second < 60; second++) {
       if (second === 25) {
         cluster.transferLeadership();
@@ -244,6 +244,6 @@ describe("a cluster that compacts by itself", () => {
       await world.settle(cluster.server("n1")!.handle(request, { timeoutMs: 5_000 }));
     }
     await world.runFor(5_000);
-    expect(cluster.server("n1")!.measured().replica.machine.compactRevision).toBe(-1);
+    expect(cluster.server("n1")!.metricSources().replica.machine.compactRevision).toBe(-1);
   });
 });

@@ -8,7 +8,7 @@ import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import type { Node } from "../../../src/index.ts";
-import { ResultRoom } from "../../../src/kv/result-limit.ts";
+import { ResultLimit } from "../../../src/kv/result-limit.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { encodeClientHello } from "../../../src/protocol/codec.ts";
@@ -41,7 +41,7 @@ test("a full budget rejects large requests, and closes the connection that holds
   const [large, small] = [budget.open(() => evicted.push("large")), budget.open(() => evicted.push("small"))];
   large.buffer(4_700);
   large.hold(100);
-  expect([large.hasRoom(1), small.hasRoom(100), small.hasRoom(101)]).toEqual([false, true, false]);
+  expect([large.hasCapacity(1), small.hasCapacity(100), small.hasCapacity(101)]).toEqual([false, true, false]);
   small.buffer(1_601);
   expect([evicted, budget.bytes]).toEqual([["large"], 1_701]);
   large.hold(-100);
@@ -56,7 +56,7 @@ test("unauthenticated connections share a sixteenth of the budget", () => {
   user.authenticate();
   user.buffer(1_000);
   other.buffer(100);
-  expect([evicted, user.hasRoom(50), other.hasRoom(1)]).toEqual([[], true, false]);
+  expect([evicted, user.hasCapacity(50), other.hasCapacity(1)]).toEqual([[], true, false]);
   other.buffer(1);
   expect(evicted).toEqual(["other"]);
 });
@@ -312,7 +312,7 @@ test("a sort by value keeps no more values than a response may have", () => {
     member.ask({ kind: "put", key: encodeUtf8(`${i}`), value: new Uint8Array(200).fill(9 - i) });
   const { store } = member.machine;
   const sorted = (limit: number): unknown => {
-    const [room, budget] = [new ResultRoom(1_000, true), { left: 0 }];
+    const [room, budget] = [new ResultLimit(1_000, true), { left: 0 }];
     const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), keysOnly: true } as const;
     const request = { ...all, sortTarget: "value", sortOrder: "ascend", limit } as const;
     const result = runSlice(store.range(request, store.revision, store.revision, budget, room), budget, 1_000);

@@ -2,14 +2,14 @@
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Replica } from "../../../src/replica/replica.ts";
-import type { AccessGate } from "../../../src/server/auth/authorizer.ts";
-import type { QuotaKeeper } from "../../../src/server/background/quota.ts";
+import type { Authorizer } from "../../../src/server/auth/authorizer.ts";
+import type { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
-import type { Answers, Call, Handlers } from "../../../src/server/services/handlers.ts";
+import type { Call, Handlers, Responder } from "../../../src/server/services/handlers.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { answer } from "../../support/client-rig.ts";
 
@@ -18,9 +18,9 @@ const LIST: Request = { kind: "leaseList" };
 const ANSWER = answer({ kind: "leaseList", leases: [] });
 
 /** Users are off. */
-const OPEN = { admit: () => THE_MEMBER, refusalSince: () => undefined } as unknown as AccessGate;
+const OPEN = { admit: () => SYSTEM_USER, recheck: () => undefined } as unknown as Authorizer;
 
-const ROOMY = { admit: () => {} } as unknown as QuotaKeeper;
+const ROOMY = { admit: () => {} } as unknown as QuotaEnforcer;
 
 /** Each call that reached a handler. */
 function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
@@ -36,7 +36,7 @@ function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; rea
   };
   const replica = { isLearner, machine: { users: { permissions: {} } } } as Replica;
   return {
-    dispatcher: new Dispatcher(replica, OPEN, ROOMY, {} as Answers, clock, 7_000, handlers as unknown as Handlers),
+    dispatcher: new Dispatcher(replica, OPEN, ROOMY, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
     calls,
   };
 }
@@ -45,7 +45,7 @@ describe("Dispatcher", () => {
   test("gives consensus the member's own time at the most, and the caller's work all of its time", async () => {
     const { dispatcher, calls } = dispatcherOf();
     for (const timeoutMs of [1_000, 60_000])
-      expect(await dispatcher.handle(LIST, { timeoutMs }, THE_MEMBER)).toBe(ANSWER);
+      expect(await dispatcher.handle(LIST, { timeoutMs }, SYSTEM_USER)).toBe(ANSWER);
     const now = clock.now();
     expect(calls).toMatchObject([
       { deadline: now + 1_000, callerDeadline: now + 1_000 },
@@ -57,29 +57,29 @@ describe("Dispatcher", () => {
     const answered = dispatcherOf().dispatcher.handle(
       { kind: "put", key: EMPTY, value: EMPTY },
       { timeoutMs: 1 },
-      THE_MEMBER,
+      SYSTEM_USER,
     );
     await expect(answered).rejects.toMatchObject({ code: "EMPTY_KEY" });
   });
 
   test.each(["constructor", "toString", "__proto__", "", undefined])("there is no request %j", async (kind) => {
     const { dispatcher } = dispatcherOf();
-    const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, THE_MEMBER);
+    const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, SYSTEM_USER);
     await expect(answered).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
   });
 
   test("a call that was cancelled before it came reaches nobody", async () => {
     const { dispatcher, calls } = dispatcherOf();
-    await expect(dispatcher.handle(LIST, { timeoutMs: 1, signal: AbortSignal.abort("gone") }, THE_MEMBER)).rejects.toBe(
-      "gone",
-    );
+    await expect(
+      dispatcher.handle(LIST, { timeoutMs: 1, signal: AbortSignal.abort("gone") }, SYSTEM_USER),
+    ).rejects.toBe("gone");
     expect(calls).toEqual([]);
   });
 
   test("a learner refuses what a learner does not serve", async () => {
-    expect(ruleOf(LIST, "byLearner")).toBe(false);
+    expect(ruleOf(LIST, "allowedOnLearner")).toBe(false);
     const { dispatcher, calls } = dispatcherOf(true);
-    await expect(dispatcher.handle(LIST, { timeoutMs: 1 }, THE_MEMBER)).rejects.toMatchObject({
+    await expect(dispatcher.handle(LIST, { timeoutMs: 1 }, SYSTEM_USER)).rejects.toMatchObject({
       code: "NOT_SUPPORTED_FOR_LEARNER",
     });
     expect(calls).toEqual([]);

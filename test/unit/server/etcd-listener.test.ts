@@ -6,14 +6,20 @@ import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, revision, term } from "../../../src/base/ids.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
-import { FRONT_BYTES, framed, MessageDeframer, percentEncoded, timeoutOf } from "../../../src/protocol/etcd/framing.ts";
-import { errorOf, refusalOf } from "../../../src/protocol/etcd/status.ts";
+import {
+  FRAME_PREFIX_BYTES,
+  framed,
+  MessageDeframer,
+  percentEncoded,
+  timeoutOf,
+} from "../../../src/protocol/etcd/framing.ts";
+import { errorOf, grpcErrorOf } from "../../../src/protocol/etcd/status.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { Gateway } from "../../../src/server/etcd/gateway.ts";
 import { GrpcListener } from "../../../src/server/etcd/grpc-server.ts";
-import { callHandlers } from "../../../src/server/etcd/unary.ts";
+import { unaryHandlers } from "../../../src/server/etcd/unary.ts";
 import { watchHandler } from "../../../src/server/etcd/watch.ts";
 import type { Service } from "../../../src/server/service.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
@@ -34,12 +40,12 @@ describe("errors", () => {
     ["CANCELLED", "unknown"],
     ["DEADLINE_EXCEEDED", "rejected"],
   ] as const)("%s of a write that is %s is no reason to write twice", (code, outcome) => {
-    const refusal = refusalOf(new StoreError(code, { outcome }), put);
+    const refusal = grpcErrorOf(new StoreError(code, { outcome }), put);
     expect(refusal).toMatchObject({ code: 14, message: "etcdserver: request timed out" });
   });
 
   test("of a read say what they are", () => {
-    expect(refusalOf(new StoreError("LEADER_CHANGED", { outcome: "unknown" }), range)).toMatchObject({
+    expect(grpcErrorOf(new StoreError("LEADER_CHANGED", { outcome: "unknown" }), range)).toMatchObject({
       code: 14,
       message: "etcdserver: leader changed",
     });
@@ -56,7 +62,8 @@ describe("errors", () => {
 });
 
 describe("framing", () => {
-  const frame = (text: string): Uint8Array => framed(Uint8Array.of(...new Uint8Array(FRONT_BYTES), ...bytes(text)));
+  const frame = (text: string): Uint8Array =>
+    framed(Uint8Array.of(...new Uint8Array(FRAME_PREFIX_BYTES), ...bytes(text)));
 
   test("finds messages wherever they are cut, and forgets none of what it holds", () => {
     const stream = Uint8Array.of(...frame("one"), ...frame(""), ...frame("three"));
@@ -108,7 +115,7 @@ describe("incomplete messages", () => {
     for (let i = 0; i < 300_000; i++) messages.push(Uint8Array.of(i === 2 ? 15 : 0), () => {});
     collect();
     expect(process.memoryUsage().heapUsed - before).toBeLessThan(10 << 20);
-    expect(messages.waiting).toBe(300_000);
+    expect(messages.bufferedBytes).toBe(300_000);
   });
 
   /** A member whose memory budget fills up after a call has begun, or while it runs. */
@@ -118,7 +125,7 @@ describe("incomplete messages", () => {
   ): { ask: (isGrpc: boolean, body: Uint8Array) => Promise<unknown>; budget: MemoryBudget } => {
     const header = { ...STAMP, revision: revision(2), raftTerm: term(1) };
     const service = serviceOf(new NodeClock(), { handle: (async () => ({ header, result })) as Service["handle"] });
-    const handlers = callHandlers(service);
+    const handlers = unaryHandlers(service);
     const budget = new MemoryBudget(8 << 20);
     const options = { service, handlers, maxMessageBytes: 100 };
     const grpc = new GrpcListener({ ...options, meter: { receivedBytes: 0, sentBytes: 0 } });
@@ -132,7 +139,7 @@ describe("incomplete messages", () => {
           account,
           request: { version: "2", method: "POST", path, headers: {}, remote: "" },
           ...{ onData() {}, onEnd() {}, onAbort() {}, onWritable() {} },
-          ...{ consumed() {}, write() {}, abort() {}, writable: true, bufferedBytes: 0, roomBytes: 1 << 20 },
+          ...{ consumed() {}, write() {}, abort() {}, writable: true, bufferedBytes: 0, capacityBytes: 1 << 20 },
           respond(code, headers) {
             status = headers["grpc-status"] ?? code;
           },

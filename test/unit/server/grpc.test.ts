@@ -71,7 +71,7 @@ test("a large range is one answer", async () => {
 });
 
 describe("a range in parts", () => {
-  const inParts = async (request: Json): Promise<Json[]> => {
+  const inChunks = async (request: Json): Promise<Json[]> => {
     const stream = client.stream(`${KV}/RangeStream`, ["RangeRequest", "RangeStreamResponse"]);
     stream.write(request);
     stream.end();
@@ -82,7 +82,7 @@ describe("a range in parts", () => {
     for (let i = 0; i < 35; i++) await put({ key: bytes(`part/${i}`), value: bytes("x") });
     for (const limit of [0, 5, 10, 25, 34, 35, 40]) {
       const request = { key: bytes("part/"), range_end: bytes("part0"), limit };
-      const parts = await inParts(request);
+      const parts = await inChunks(request);
       const { header, kvs, more, count } = await range(request);
       expect(parts.flatMap((part) => part.kvs ?? [])).toEqual(kvs);
       expect(parts.at(-1)).toMatchObject({ header, count, ...(more === undefined ? {} : { more }) });
@@ -93,14 +93,14 @@ describe("a range in parts", () => {
   test("sorted by a target without an order, has every key once", async () => {
     for (let i = 0; i < 35; i++) await put({ key: bytes(`sorted/${i}`), value: bytes(String(99 - i)) });
     const request = { key: bytes("sorted/"), range_end: bytes("sorted0"), sort_target: 4 };
-    const parts = await inParts(request);
+    const parts = await inChunks(request);
     expect(parts.flatMap((part) => part.kvs ?? [])).toEqual((await range(request)).kvs);
     expect(parts.at(-1)).toMatchObject({ count: "35" });
   });
 
   test("has no order of its own", async () => {
     for (const order of [{ sort_order: 2 }, { sort_order: 1, sort_target: 4 }])
-      await expect(inParts({ key: bytes("a"), ...order })).rejects.toMatchObject({ code: 12 });
+      await expect(inChunks({ key: bytes("a"), ...order })).rejects.toMatchObject({ code: 12 });
   });
 });
 

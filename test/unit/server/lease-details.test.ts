@@ -2,7 +2,7 @@ import { afterAll, expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { type Client, Node } from "../../../src/index.ts";
-import { type Identity, THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { type Identity, SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { LeasesResult } from "../../../src/protocol/responses.ts";
 import { openNode } from "../../support/node.ts";
@@ -96,7 +96,7 @@ test("a follower tells the leader who asks, whatever the request says", async ()
   await ask("n1", { kind: "put", key: encodeUtf8("shop/1"), value: encodeUtf8(""), lease: leaseId(2) });
   await enableUsers(root, { ann: "shop/" });
   for (const name of cluster.servers.keys()) {
-    const forged = { kind: "leases", user: THE_MEMBER } as const;
+    const forged = { kind: "leases", user: SYSTEM_USER } as const;
     expect(await ask(name, forged, { name: "ann" })).toMatchObject({ leases: [{ id: 2n, keys: 1 }], more: false });
     expect(await ask(name, { kind: "leases" })).toMatchObject({ leases: [{ id: 1n }, { id: 2n }] });
   }

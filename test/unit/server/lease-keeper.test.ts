@@ -4,7 +4,7 @@ import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, memberId, term } from "../../../src/base/ids.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
-import { LeaseKeeper } from "../../../src/server/background/lease-expiry.ts";
+import { LeaseExpirer } from "../../../src/server/background/lease-expiry.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
@@ -28,7 +28,7 @@ class Rig {
   /** While set, reads end at once. */
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
-  readonly keeper: LeaseKeeper;
+  readonly keeper: LeaseExpirer;
   readonly sent: bigint[] = [];
   /** Milliseconds for which the process stood still. */
   stalledMs = 0;
@@ -40,7 +40,7 @@ class Rig {
     const { clock } = this.world;
     const now = (): number => clock.now() + this.stalledMs;
     let drawn = 0;
-    this.keeper = new LeaseKeeper({
+    this.keeper = new LeaseExpirer({
       clock: {
         now,
         wallNow: now,
@@ -59,12 +59,12 @@ class Rig {
           return rig.member.machine;
         },
         atBoundary: (callback) => callback(),
-        ask: (to) => {
+        callPeer: (to) => {
           this.sent.push(to);
           return Promise.reject(new StoreError("NO_LEADER"));
         },
-        propose: (command, _deadline, { onlyIn } = {}) => {
-          expect(onlyIn).toBe(this.soft.term);
+        propose: (command, _deadline, { onlyInTerm } = {}) => {
+          expect(onlyInTerm).toBe(this.soft.term);
           const settled = deferred<Applied>();
           this.proposed.push({ command, settled });
           return settled.promise;
@@ -104,11 +104,11 @@ describe("expiry", () => {
     const rig = new Rig();
     rig.soft = { role: "leader", term: term(2), leader: SELF };
     rig.grant(1);
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     await rig.run(10_000);
     expect(rig.proposed).toEqual([]);
     rig.soft = { role: "leader", term: term(1), leader: SELF };
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     await rig.run(4_900);
     expect(rig.proposed).toEqual([]);
     await rig.run(400);
@@ -119,7 +119,7 @@ describe("expiry", () => {
 
   test("is proposed again where it certainly did not happen, and not where it may", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(2);
     await rig.run(5_300);
     expect(rig.proposed.length).toBe(2);
@@ -134,7 +134,7 @@ describe("expiry", () => {
 
   test("keeps a bounded number under way, and goes on as they are through", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(600);
     await rig.run(7_000);
     expect(rig.proposed.length).toBe(256);
@@ -148,7 +148,7 @@ describe("expiry", () => {
 
   test("after a stall waits for proof of leadership, and then for what was renewed meanwhile", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1, 5);
     await rig.run(1_000);
     rig.readsAtOnce = false;
@@ -168,12 +168,12 @@ describe("expiry", () => {
 
   test("nothing is proposed by one that leads no more", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
     // Even before it is told so.
     await rig.run(10_000);
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     await rig.run(10_000);
     expect(rig.proposed).toEqual([]);
   });
@@ -182,20 +182,20 @@ describe("expiry", () => {
 describe("keep-alive", () => {
   test("is not acknowledged where the round was answered by another leader", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
     const alive = rig.caught(rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
     await rig.run(0);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     for (const read of rig.reads) read.resolve();
     expect(await alive).toMatchObject({ code: "NOT_LEADER" });
   });
 
   test("nor where this member leads again, in another term", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
     const alive = rig.caught(rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
@@ -207,7 +207,7 @@ describe("keep-alive", () => {
 
   test("waits for its round, which begins after it arrived", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
     let answer: unknown;
@@ -223,7 +223,7 @@ describe("keep-alive", () => {
 
   test("of a lease under revocation ends with it; where that is lost, renews", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(2);
     await rig.run(5_300);
     const answers = [100n, 101n].map((id) =>
@@ -238,7 +238,7 @@ describe("keep-alive", () => {
 
   test("of one under revocation has its time too", async () => {
     const rig = new Rig();
-    rig.keeper.led();
+    rig.keeper.onRoleChange();
     rig.grant(1);
     await rig.run(5_300);
     const asked = rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, rig.world.clock.now() + 2_000);

@@ -10,7 +10,7 @@ import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { connect } from "../../../src/node/connect.ts";
 import type { Node } from "../../../src/node/node.ts";
-import type { WatchOutlet } from "../../../src/protocol/channel.ts";
+import type { WatchSender } from "../../../src/protocol/channel.ts";
 import { Queues } from "../../../src/server/services/locks.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { failure, Stage } from "../../support/lock-member.ts";
@@ -259,7 +259,7 @@ test("an observer too many ends with that word, whenever its turn comes", async 
   });
   const observe = (): Promise<string> =>
     new Promise((resolve) => {
-      const outlet: WatchOutlet = { writable: false, send: () => {}, ended: ({ code }) => resolve(code) };
+      const outlet: WatchSender = { writable: false, send: () => {}, ended: ({ code }) => resolve(code) };
       queues.observe(encodeUtf8("e"), outlet, 0);
     });
   for (let i = 0; i < 16_384; i++) void observe();
@@ -359,7 +359,7 @@ describe("services of a cluster", () => {
     const { leader } = await stage.settle(services(a).campaign("e", "one", { lease: leases[0] }));
     const stop = cluster.names.find((name) => cluster.server(name)?.status().role === "leader")!;
     const observed: string[] = [];
-    const outlet: WatchOutlet = {
+    const outlet: WatchSender = {
       writable: true,
       send: ({ events }) => observed.push(...events.map(({ kv }) => decodeUtf8(kv.value))),
       ended: ({ code }) => observed.push(code),

@@ -6,8 +6,8 @@ import { memberId, revision } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, ResultOf, StatusResult } from "../../../src/protocol/responses.ts";
-import { QuotaKeeper, quotaOf } from "../../../src/server/background/quota.ts";
-import { healthAnswer } from "../../../src/server/etcd/http.ts";
+import { QuotaEnforcer, quotaOf } from "../../../src/server/background/quota.ts";
+import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import { answer } from "../../support/client-rig.ts";
@@ -130,7 +130,7 @@ describe("a member beyond its quota", () => {
     await c.world.runFor(1_000);
     const { dbSizeInUse: full } = await c.status();
     // It takes several turns: a flush comes in between, and no entry after it.
-    await c.ask({ kind: "compact", revision: c.cluster.server("n1")!.measured().replica.machine.revision });
+    await c.ask({ kind: "compact", revision: c.cluster.server("n1")!.metricSources().replica.machine.revision });
     await c.world.runFor(1_000);
     expect((await c.status()).dbSizeInUse).toBeLessThan(full / 10);
   });
@@ -262,13 +262,13 @@ describe("health", () => {
       leader: () => ({ term: 1, member }),
       handle: async () => answer({ kind: "range", revision: revision(1), kvs: [], more: false, count: 0 }),
     });
-    expect(await healthAnswer("/health", source)).toMatchObject({
+    expect(await healthResponse("/health", source)).toMatchObject({
       status: 503,
       body: '{"health":"false","reason":"ALARM NOSPACE"}\n',
     });
-    expect((await healthAnswer("/health?exclude=NOSPACE", source)).status).toBe(200);
-    expect((await healthAnswer("/readyz", source)).status).toBe(200);
-    const corrupt = await healthAnswer("/readyz", {
+    expect((await healthResponse("/health?exclude=NOSPACE", source)).status).toBe(200);
+    expect((await healthResponse("/readyz", source)).status).toBe(200);
+    const corrupt = await healthResponse("/readyz", {
       ...source,
       alarms: () => [{ member, alarm: "corrupt" }],
     });
@@ -294,7 +294,7 @@ describe("QuotaKeeper", () => {
     const world = new SimulatedWorld({ seed: 1 });
     const member = new Member();
     const ends: (() => void)[] = [];
-    const keeper = new QuotaKeeper({
+    const keeper = new QuotaEnforcer({
       clock: world.clock,
       log: silent,
       quotaBackendBytes: 1_000,

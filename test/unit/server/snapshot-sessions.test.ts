@@ -27,7 +27,7 @@ class Rig {
     this.sessions = new SnapshotSessions({
       clock: this.clock,
       random: seededRandom(3),
-      lifeMs: 120_000,
+      lifetimeMs: 120_000,
       replica: {
         soft: this.soft,
         peerClusterId: clusterId(5n),

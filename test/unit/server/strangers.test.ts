@@ -18,8 +18,8 @@ import {
   SNAPSHOT,
   WATCH,
 } from "../../../src/protocol/etcd/messages.ts";
-import { NOBODY } from "../../../src/protocol/identity.ts";
-import { needsOf } from "../../../src/protocol/request-table.ts";
+import { ANONYMOUS } from "../../../src/protocol/identity.ts";
+import { requirementOf } from "../../../src/protocol/request-table.ts";
 import type { AuthRequest, Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { Server } from "../../../src/server/server.ts";
@@ -85,7 +85,7 @@ async function post(path: string, body: string): Promise<string> {
 const calls = CALLS as unknown as Readonly<Record<string, Method<Request, unknown> | undefined>>;
 
 const ways: Readonly<Record<string, (request: Request) => Promise<unknown>>> = {
-  "in process": (request) => server.handle(request, { timeoutMs: 5_000 }, NOBODY),
+  "in process": (request) => server.handle(request, { timeoutMs: 5_000 }, ANONYMOUS),
   "over a WebSocket": (request) => client.request(request),
   "through etcd's gateway": async (request) => {
     const call = calls[request.kind];
@@ -114,7 +114,7 @@ for (const [way, ask] of Object.entries(ways)) {
 
 test("a read that is answered at once is refused too", () => {
   const read = { kind: "range", key, serializable: true } as const;
-  expect(() => server.answerNow(read, NOBODY, true)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
+  expect(() => server.handleNow(read, ANONYMOUS, true)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
 });
 
 test("a watch is refused, also of the past", async () => {
@@ -211,7 +211,7 @@ test(
     const before = server.status().applied;
     /** Any user may take a lease, for example, and a lease is an entry. */
     const isOpen = (kind: string | undefined): boolean =>
-      kind !== undefined && (needsOf(kind) === "login" || /^lease/.test(kind));
+      kind !== undefined && (requirementOf(kind) === "login" || /^lease/.test(kind));
     expect(await toldTo(token, (kind) => !isOpen(kind))).toEqual([]);
     expect(server.status().applied).toBe(before);
     const state = async (): Promise<unknown> => {

@@ -1,9 +1,9 @@
 /** One transaction cannot stop the writes of a cluster, and members never disagree about its limit. */
 import { expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
-import { findings } from "../../../src/health/checks.ts";
+import { checkHealth } from "../../../src/health/checks.ts";
 import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
-import { healthAnswer } from "../../../src/server/etcd/http.ts";
+import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ClusterOptions } from "../../../src/testing/index.ts";
 import { outcome } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -84,12 +84,12 @@ test("while applying is stalled, /readyz and /health fail at once, and doctor na
   let pauseMs = 0;
   const { story, send, ask } = await members({ applyMs: () => pauseMs });
   const { cluster, world } = story;
-  const probe = (path: string) => story.settle(healthAnswer(path, cluster.server("n1")!));
+  const probe = (path: string) => story.settle(healthResponse(path, cluster.server("n1")!));
   const stalled = async (): Promise<unknown[]> => {
     const client = await story.settle(cluster.client(`doctor-${story.now}`));
     const { members } = await story.settle(client.stats());
     await story.settle(client.close());
-    return findings(members).flatMap(({ id, member }) => (id === "ApplyStalled" ? [member] : []));
+    return checkHealth(members).flatMap(({ id, member }) => (id === "ApplyStalled" ? [member] : []));
   };
   expect(await ask("n1", txn(puts(128)))).toBe("done");
   pauseMs = 1_000;

@@ -7,13 +7,13 @@ import { connect as connectTls } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
 import { decodeError, encodeClientHello, encodeRequest } from "../../../src/protocol/codec.ts";
-import { NOBODY } from "../../../src/protocol/identity.ts";
+import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { Replica } from "../../../src/replica/replica.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import { Host } from "../../../src/testing/world.ts";
-import { ANSWER_HEADER, FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/client-wire.ts";
 import { decodeFrame } from "../../../src/transport/frame.ts";
 import { type HttpExchange, serveReads } from "../../../src/transport/http-exchange.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
@@ -33,7 +33,7 @@ async function withUsers(nodes: number) {
   await story.world.runFor(1_000);
   const server = story.cluster.server("n1")!;
   const send = (request: Request, remote?: string): Promise<string> =>
-    outcome(server.handle(request, { timeoutMs: 60_000, remote }, NOBODY));
+    outcome(server.handle(request, { timeoutMs: 60_000, remote }, ANONYMOUS));
   return { story, server, send };
 }
 
@@ -53,7 +53,7 @@ test("a watch stream whose checks are rejected handles one waiting request in ea
   const watch = server.watch(
     { writable: true, send: ({ canceled }) => void responses.push(canceled), ended() {} },
     {},
-    NOBODY,
+    ANONYMOUS,
   );
   for (let i = 0; i < 3; i++) watch.request({ kind: "create", key: Uint8Array.of(1) });
   // This runs all microtasks, but no turn of the simulated event loop.
@@ -114,7 +114,7 @@ test("an address without a free password check is rejected whatever its password
 test("requests for /metrics that come close together share one page", async () => {
   const story = await new Story(testSeed(), { nodes: 1 }).ready();
   const server = story.cluster.server("n1")!;
-  const pages = vi.spyOn(server, "metricsPage");
+  const pages = vi.spyOn(server, "metricsText");
   const scrape = async (): Promise<number> => {
     const call = await requestIn(story.world, "scraper", server.clientUrl!, {
       ...{ method: "GET", path: "/metrics", headers: {} },
@@ -185,7 +185,7 @@ async function errorsOfFrame(requests: readonly Request[]): Promise<string[]> {
   const codes: string[] = [];
   connection.onFrame = (frame) =>
     decodeFrame(frame, (message) => {
-      if (message[0] === FROM_SERVER.error) codes.push(decodeError(message, ANSWER_HEADER).code);
+      if (message[0] === FROM_SERVER.error) codes.push(decodeError(message, RESPONSE_HEADER).code);
     });
   for (const [i, request] of requests.entries()) calls.call(i, 30_000, false, undefined, encodeRequest(request));
   connection.send(calls.finish());
@@ -200,7 +200,7 @@ test("at most 64 KiB of an unauthenticated frame are decoded", async () => {
 });
 
 test("an unauthenticated request does not keep its frame in memory", async () => {
-  const answer = vi.spyOn(Dispatcher.prototype, "answer");
+  const answer = vi.spyOn(Dispatcher.prototype, "dispatch");
   onTestFinished(() => answer.mockRestore());
   await errorsOfFrame([PUT, { kind: "authenticate", name: "root", password: "wrong" }]);
   const [, { encoded }] = answer.mock.calls.findLast(([{ kind }]) => kind === "authenticate")!;
@@ -271,17 +271,17 @@ test("the requests in flight of one address get an eighth of the unauthenticated
   const open = (address: string) => budget.open(() => {}, address);
   const first = open("10.0.0.1");
   first.hold(999);
-  expect(first.hasRoom(1)).toBe(true);
+  expect(first.hasCapacity(1)).toBe(true);
   first.hold(1);
   first.close();
   const [second, other] = [open("10.0.0.1"), open("10.0.0.2")];
-  expect([second.hasRoom(1), other.hasRoom(1)]).toEqual([false, true]);
+  expect([second.hasCapacity(1), other.hasCapacity(1)]).toEqual([false, true]);
   first.hold(-1_000);
-  expect(second.hasRoom(1)).toBe(true);
+  expect(second.hasCapacity(1)).toBe(true);
   // The requests of a connection that has logged in do not count.
   second.hold(1_000);
   second.authenticate();
-  expect([second.hasRoom(1), open("10.0.0.1").hasRoom(1)]).toEqual([true, true]);
+  expect([second.hasCapacity(1), open("10.0.0.1").hasCapacity(1)]).toEqual([true, true]);
 });
 
 function http2Session(url: string) {

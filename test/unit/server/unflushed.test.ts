@@ -49,7 +49,7 @@ class Rig {
     for (const request of requests) void this.handle(request).then(() => answered++);
     let most = 0;
     const look = (): boolean => {
-      most = Math.max(most, this.server.measured().counts.stateUnflushedBytes);
+      most = Math.max(most, this.server.metricSources().counts.stateUnflushedBytes);
       return answered === requests.length;
     };
     expect(await this.world.until(look, 600_000)).toBe(true);
@@ -75,9 +75,9 @@ describe("a compaction", () => {
     for (let i = 0; i < 50; i++) revision = (await rig.ask(put("k", 1_000))).header.revision;
     // On disk by now, or dropping them would be no write at all.
     await rig.world.runFor(61_000);
-    const before = rig.server.measured().counts.dbSizeInUseBytes;
+    const before = rig.server.metricSources().counts.dbSizeInUseBytes;
     await rig.ask({ kind: "compact", revision, physical: true });
-    expect(rig.server.measured().counts.dbSizeInUseBytes).toBeLessThan(before - 49 * 1_000);
+    expect(rig.server.metricSources().counts.dbSizeInUseBytes).toBeLessThan(before - 49 * 1_000);
   });
 
   test("that is physical and broken off by a close says so", async () => {
@@ -85,7 +85,7 @@ describe("a compaction", () => {
     const revision = await rig.rounds(100, 200);
     const compaction = rig.handle({ kind: "compact", revision, physical: true }).catch((error: unknown) => error);
     expect(
-      await rig.world.until(() => rig.server.measured().replica.machine.compactRevision === revision, 60_000),
+      await rig.world.until(() => rig.server.metricSources().replica.machine.compactRevision === revision, 60_000),
     ).toBe(true);
     const closed = rig.server.close();
     expect(await rig.world.settle(compaction)).toMatchObject({ code: "STOPPED", outcome: "applied" });
@@ -122,7 +122,7 @@ describe("writes that come faster than they are flushed", () => {
     const loads = Array.from({ length: 200 }, (_, i) => load(`k${i}`));
     expect(await world.until(() => done > 2_000, 60_000)).toBe(true);
     const before = done;
-    void rig.handle(request(server.measured().replica.machine.revision)).then(() => {
+    void rig.handle(request(server.metricSources().replica.machine.revision)).then(() => {
       answered = true;
     });
     expect(await world.until(() => answered || done - before > 20_000, 60_000)).toBe(true);

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { named } from "../../../src/health/stats.ts";
+import { decodeMemberStats } from "../../../src/health/stats.ts";
 import type { StatsResult } from "../../../src/protocol/responses.ts";
-import { Ring } from "../../../src/server/metrics/stats.ts";
+import { SampleRing } from "../../../src/server/metrics/stats.ts";
 import { Cluster } from "../../support/scrapes.ts";
 
 describe("the vitals of a cluster", () => {
@@ -16,7 +16,7 @@ describe("the vitals of a cluster", () => {
   async function ask(name: string, pastMs?: number) {
     const server = cluster.servers.get(name)!;
     const { result } = await world.settle(server.handle({ kind: "stats", pastMs }, { timeoutMs: 5_000 }));
-    return named(result as StatsResult);
+    return decodeMemberStats(result as StatsResult);
   }
 
   test("come from all members, whichever is asked", async () => {
@@ -59,13 +59,13 @@ test("a network disk without an end does not keep a member from answering", asyn
   const answering = cluster.servers.get("n1")!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
   const { result } = await cluster.world.settle(answering);
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
-  const members = named(result as StatsResult);
+  const members = decodeMemberStats(result as StatsResult);
   expect(members.map(({ error }) => error)).toEqual([undefined, undefined, undefined]);
   for (const { now } of members) expect(now!.diskBytes).toBeGreaterThan(8e15);
 });
 
 test("the ring keeps an hour, and no more", () => {
-  const ring = new Ring();
+  const ring = new SampleRing();
   expect(ring.newest(5)).toEqual([]);
   for (let i = 1; i <= 1_000; i++) ring.add([i, -i]);
   const all = ring.newest(Infinity);

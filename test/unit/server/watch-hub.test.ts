@@ -1018,7 +1018,7 @@ describe("the end of a watcher", () => {
     ]);
     write({ put: "k" });
     source.store.compact(source.store.revision);
-    expect(source.store.droppable).toBe(source.store.revision);
+    expect(source.store.compactableRevision).toBe(source.store.revision);
   });
 
   test("comes with its stream's, without a word", () => {
@@ -1321,6 +1321,6 @@ describe("watches", () => {
     }
     hub.stop();
     if (source.store.compactRevision < source.store.revision) source.store.compact(source.store.revision);
-    expect(source.store.droppable).toBe(source.store.revision);
+    expect(source.store.compactableRevision).toBe(source.store.revision);
   }
 });

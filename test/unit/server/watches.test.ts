@@ -210,7 +210,7 @@ describe("a snapshot takes the state's place (B51)", () => {
     at.cluster.heal();
     const server = at.cluster.server(at.follower)!;
     expect(
-      await at.world.until(() => server.measured().status.snapshotsInstalled > 0 && at.cluster.converged, 60_000),
+      await at.world.until(() => server.metricSources().status.snapshotsInstalled > 0 && at.cluster.converged, 60_000),
     ).toBe(true);
     await at.put("b", "last");
     await at.world.runFor(500);
@@ -254,7 +254,7 @@ test("a member has a bound of watchers over all streams; one more is refused by 
   second.create("d");
   await at.world.runFor(10);
   expect(second.error).toMatchObject({ code: "TOO_MANY_REQUESTS" });
-  expect(at.cluster.server(name)!.measured().watches).toMatchObject({ watchers: 2, streams: 1, refused: 1 });
+  expect(at.cluster.server(name)!.metricSources().watches).toMatchObject({ watchers: 2, streams: 1, refused: 1 });
   await at.watch(name);
   await at.watch(name);
   const third = await at.watch(name);
@@ -265,5 +265,5 @@ test("a member has a bound of watchers over all streams; one more is refused by 
   expect(first.take().flatMap(({ events }) => events)).toHaveLength(1);
   first.create("e");
   await at.world.runFor(10);
-  expect(at.cluster.server(name)!.measured().watches.watchers).toBe(3);
+  expect(at.cluster.server(name)!.metricSources().watches.watchers).toBe(3);
 });

@@ -13,14 +13,14 @@ import type { Result } from "../../../src/protocol/responses.ts";
 import {
   type ClientSessionLimits,
   ClientSessions,
-  type Ending,
+  INFLIGHT_WRITES_MAX,
   loadClientSessions,
-  OPEN_MAX,
   RESULT_BYTES_MAX,
+  type WriteCompletion,
 } from "../../../src/state-machine/client-sessions.ts";
 import type { Command, Envelope } from "../../../src/state-machine/command.ts";
 import { encodeEntry, encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
-import { decodeClient, FORM } from "../../../src/state-machine/records.ts";
+import { decodeClient, RESULT_FORM } from "../../../src/state-machine/records.ts";
 import { StateHash } from "../../../src/state-machine/state-hash.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -156,19 +156,21 @@ describe("a write of a registered client", () => {
     expect(pair.apply(put("a"), of(client, 3))).toMatchObject({ revision: 2 });
   });
 
-  test(`is refused ${OPEN_MAX} sequences from the lowest open one on, and taken once that has moved`, () => {
+  test(`is refused ${INFLIGHT_WRITES_MAX} sequences from the lowest open one on, and taken once that has moved`, () => {
     const pair = new Pair();
     const client = pair.register();
-    for (let sequence = 1; sequence <= OPEN_MAX; sequence++) pair.apply(put("a"), of(client, sequence));
-    expect(pair.apply(put("b"), of(client, OPEN_MAX + 1))).toEqual({
+    for (let sequence = 1; sequence <= INFLIGHT_WRITES_MAX; sequence++) pair.apply(put("a"), of(client, sequence));
+    expect(pair.apply(put("b"), of(client, INFLIGHT_WRITES_MAX + 1))).toEqual({
       code: "TOO_MANY_OPEN_WRITES",
       outcome: "rejected",
-      details: { clientId: client, sequence: OPEN_MAX + 1, lowest: 1 },
+      details: { clientId: client, sequence: INFLIGHT_WRITES_MAX + 1, lowest: 1 },
     });
-    expect(pair.revision()).toBe(1 + OPEN_MAX);
+    expect(pair.revision()).toBe(1 + INFLIGHT_WRITES_MAX);
     pair.restart();
-    expect(pair.apply(put("b"), of(client, OPEN_MAX + 1, 2))).toMatchObject({ revision: 2 + OPEN_MAX });
-    expect(pair.first.machine.metrics.clientSessions.operations).toBe(OPEN_MAX);
+    expect(pair.apply(put("b"), of(client, INFLIGHT_WRITES_MAX + 1, 2))).toMatchObject({
+      revision: 2 + INFLIGHT_WRITES_MAX,
+    });
+    expect(pair.first.machine.metrics.clientSessions.operations).toBe(INFLIGHT_WRITES_MAX);
   });
 
   test("that is abandoned half-way leaves no trace", () => {
@@ -317,16 +319,16 @@ describe("expiry", () => {
     const pair = new Pair();
     const [a, b, c] = [pair.register(), pair.register(), pair.register()] as [number, number, number];
     pair.apply(put("a"), of(a, 1));
-    pair.apply(put("a"), of(b, OPEN_MAX + 1));
+    pair.apply(put("a"), of(b, INFLIGHT_WRITES_MAX + 1));
     pair.restart();
     const { clientSessions, applied } = pair.second.machine;
-    expect(clientSessions.silentSince(applied.index, 9).map(({ id }) => id)).toEqual([c, a, b]);
-    expect(clientSessions.silentSince(applied.index, 2)).toEqual([
+    expect(clientSessions.idleSince(applied.index, 9).map(({ id }) => id)).toEqual([c, a, b]);
+    expect(clientSessions.idleSince(applied.index, 2)).toEqual([
       { id: c, lastSequence: 0 },
       { id: a, lastSequence: 1 },
     ]);
-    expect(clientSessions.silentSince(c, 9).map(({ id }) => id)).toEqual([c]);
-    expect(clientSessions.silentSince(c - 1, 9)).toEqual([]);
+    expect(clientSessions.idleSince(c, 9).map(({ id }) => id)).toEqual([c]);
+    expect(clientSessions.idleSince(c - 1, 9)).toEqual([]);
   });
 });
 
@@ -417,7 +419,7 @@ class Model {
     if (sequence < client.lowest) return "SEQUENCE_SETTLED";
     const known = client.operations.find((each) => each.sequence === sequence);
     if (known !== undefined) return known.answer;
-    if (sequence >= client.lowest + OPEN_MAX) return "TOO_MANY_OPEN_WRITES";
+    if (sequence >= client.lowest + INFLIGHT_WRITES_MAX) return "TOO_MANY_OPEN_WRITES";
     const kept = size <= RESULT_BYTES_MAX;
     client.operations.push({
       sequence,
@@ -479,7 +481,7 @@ class Subject {
     };
     let known: string | undefined;
     try {
-      const result = this.clientSessions.known(envelope);
+      const result = this.clientSessions.lookup(envelope);
       if (result !== undefined) known = textOf(result);
     } catch (error) {
       if (!StoreError.is(error)) throw error;
@@ -510,12 +512,12 @@ function resultOf(index: number, answer: Answer): Result {
   return { kind: "put", revision: at, prevKv: { ...prevKv, createRevision: revision(1), modRevision: revision(1) } };
 }
 
-function endingOf(index: number, answer: Answer): Ending {
+function endingOf(index: number, answer: Answer): WriteCompletion {
   const outcome =
     answer.kind === "refused"
       ? ({ ok: false, error: new StoreError("KEY_NOT_FOUND", { details: { index } }) } as const)
       : ({ ok: true, result: resultOf(index, answer) } as const);
-  return { outcome, isCut: false, revision: index };
+  return { outcome, isTruncated: false, revision: index };
 }
 
 function textOf(result: Result): string {
@@ -542,7 +544,7 @@ function sizeOf(index: number, answer: Answer): number {
   };
   alone.applied(envelope, index, 0, endingOf(index, answer));
   const form = alone.record(1)!.operations[0]!.form;
-  return form === FORM.dropped ? RESULT_BYTES_MAX + 1 : alone.metrics.resultBytes;
+  return form === RESULT_FORM.evicted ? RESULT_BYTES_MAX + 1 : alone.metrics.resultBytes;
 }
 
 test(`client sessions do what the model does, and restarted ones agree with those that run on (seed ${seed})`, () => {
@@ -605,8 +607,8 @@ test(`client sessions do what the model does, and restarted ones agree with thos
           const sequences = operations.map((each) => each.sequence).sort((a, b) => a - b);
           expect(record?.operations.map((each) => each.sequence)).toEqual(sequences);
         }
-        const bySilence = model.clients.map(({ id }) => id).sort((a, b) => lastOf(model, a) - lastOf(model, b));
-        expect(subject.clientSessions.silentSince(index, 99).map(({ id }) => id)).toEqual(bySilence);
+        const lru = model.clients.map(({ id }) => id).sort((a, b) => lastOf(model, a) - lastOf(model, b));
+        expect(subject.clientSessions.idleSince(index, 99).map(({ id }) => id)).toEqual(lru);
         expect(subject.hash.toString()).toBe(steady.hash.toString());
       });
       for (const each of [subject, steady]) each.clientSessions.save();
@@ -630,7 +632,7 @@ test("a repetition in the entry of its original gets the original's answer, and 
     new Slab(),
   );
   const { machine } = member;
-  machine.begin({ index: logIndex(2), term: term(1), data, wanted: () => true });
+  machine.begin({ index: logIndex(2), term: term(1), data, isAwaited: () => true });
   const answers = [1, 2, 3].map(() => told(machine.step(1_000)!));
   expect(answers).toEqual([answers[0], answers[0], answers[0]]);
   expect(machine.revision).toBe(2);

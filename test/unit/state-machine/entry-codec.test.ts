@@ -9,12 +9,12 @@ import { TXN_DEPTH_MAX } from "../../../src/protocol/msgpack.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Command, Envelope } from "../../../src/state-machine/command.ts";
 import {
+  canBatch,
   decodeEntry,
   decodeEnvelope,
   encodeEntry,
   encodeEnvelope,
   GROUP_REQUESTS_MAX,
-  mayShare,
   requestsIn,
   sealEnvelope,
 } from "../../../src/state-machine/entry-codec.ts";
@@ -384,8 +384,8 @@ test("only what is short shares an entry", () => {
       failure: [],
     },
   ];
-  expect(shared.map((command) => mayShare(command, 16_383))).toEqual([true, true, true]);
-  expect(alone.map((command) => mayShare(command, 40))).toEqual(alone.map(() => false));
+  expect(shared.map((command) => canBatch(command, 16_383))).toEqual([true, true, true]);
+  expect(alone.map((command) => canBatch(command, 40))).toEqual(alone.map(() => false));
   // A copy of a long one into the group would cost more than an entry.
-  expect(shared.map((command) => mayShare(command, 16_384))).toEqual([false, false, false]);
+  expect(shared.map((command) => canBatch(command, 16_384))).toEqual([false, false, false]);
 });

@@ -3,7 +3,7 @@ import { leaseId, logIndex, term } from "../../../src/base/ids.ts";
 import { type Budget, runSlice } from "../../../src/kv/time-slicing.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
 import { encodeClient } from "../../../src/state-machine/records.ts";
-import { type Machine, MachineLoader } from "../../../src/state-machine/state-machine.ts";
+import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
 import { bytes, Member } from "../../support/state.ts";
 
 test("a state is loaded in slices, keys and leases alike, and is the same as in one go", () => {
@@ -18,7 +18,7 @@ test("a state is loaded in slices, keys and leases alike, and is the same as in 
   });
   for (let i = 0; i < 3_001; i++) member.apply(put(i));
   const applied = { index: logIndex(member.machine.applied.index), term: term(1) };
-  const loader = new MachineLoader(new Uint8Array(8));
+  const loader = new StateMachineLoader(new Uint8Array(8));
   member.machine.save();
   const names = [...member.state.records.keys()].sort();
   for (const name of names) loader.record(bytes(name), member.state.records.get(name)!);
@@ -35,7 +35,7 @@ test("a state is loaded in slices, keys and leases alike, and is the same as in 
     expect(machine.stateHash).toBe(member.machine.stateHash);
     expect(machine.metrics.keys).toBe(3_001);
     expect(machine.leaseKeys(leaseId(7))).toEqual(member.machine.leaseKeys(leaseId(7)));
-    const names = ({ store: { keys } }: Machine): Uint8Array[] =>
+    const names = ({ store: { keys } }: StateMachine): Uint8Array[] =>
       keys.page(bytes(""), undefined, 5_000).map((key) => keys.nameOf(key));
     expect(names(machine)).toEqual(names(member.machine));
     break;
@@ -62,7 +62,7 @@ test("the clientSessions is loaded in slices too, and written in parts before a 
   });
   member.machine.save();
   const applied = { index: logIndex(member.machine.applied.index), term: term(1) };
-  const loader = new MachineLoader(new Uint8Array(8));
+  const loader = new StateMachineLoader(new Uint8Array(8));
   for (const [name, value] of member.state.records) loader.record(bytes(name), value);
   const budget: Budget = { left: 0 };
   const work = loader.finishInSlices({ store: member.state, applied }, budget);
@@ -73,10 +73,11 @@ test("the clientSessions is loaded in slices too, and written in parts before a 
     expect(budget.left).toBeGreaterThan(-300);
     if (machine === undefined) continue;
     expect(machine.metrics.clientSessions).toMatchObject({ clients, operations: 2 * clients });
-    const record = ({ clientSessions }: Machine, id: number): Uint8Array => encodeClient(clientSessions.record(id)!);
+    const record = ({ clientSessions }: StateMachine, id: number): Uint8Array =>
+      encodeClient(clientSessions.record(id)!);
     for (const id of ids) expect(record(machine, id)).toEqual(record(member.machine, id));
-    expect(machine.clientSessions.silentSince(1e9, clients)).toEqual(
-      member.machine.clientSessions.silentSince(1e9, clients),
+    expect(machine.clientSessions.idleSince(1e9, clients)).toEqual(
+      member.machine.clientSessions.idleSince(1e9, clients),
     );
     break;
   }

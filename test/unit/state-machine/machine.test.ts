@@ -126,7 +126,7 @@ test("members that are at different entries have the same mark, unless their dat
   const markAfter = (writes: number, first = "a") => {
     const member = new Member();
     for (let i = 0; i < writes; i++) member.apply(put("k", i === 0 ? first : "v"), 100);
-    return member.machine.marked;
+    return member.machine.hashCheckpoint;
   };
   expect(markAfter(4_095)).toBeUndefined();
   expect(markAfter(4_097)).toMatchObject({ index: 4_096 });
@@ -217,7 +217,7 @@ describe("one log, one state", () => {
               index: logIndex(at + 1),
               term: term(1),
               data: encodeEnvelope(envelopeOf(commands[i]!, at + 1)),
-              wanted: () => true,
+              isAwaited: () => true,
             });
             if (random() < 0.7) member.machine.step(1);
             member = new Member(flushed.state.copy(), flushed.index);
@@ -277,7 +277,7 @@ describe("one log, one state", () => {
           const group = groups[index]!;
           const envelopes = group.map((command, i) => encodeEnvelope(envelopeOf(command, i)));
           const data = encodeEntry(envelopes, new Slab());
-          machine.begin({ index: logIndex(index + 1), term: term(1), data, wanted: () => true });
+          machine.begin({ index: logIndex(index + 1), term: term(1), data, isAwaited: () => true });
           return group;
         };
         const steady = new Member();
@@ -321,7 +321,7 @@ describe("one log, one state", () => {
         commands.forEach((command, i) => {
           const envelope = envelopeOf(command, i + 1);
           const data = encodeEnvelope(envelope);
-          machine.begin({ index: logIndex(i + 1), term: term(1), data, envelopes: [envelope], wanted: () => true });
+          machine.begin({ index: logIndex(i + 1), term: term(1), data, envelopes: [envelope], isAwaited: () => true });
           const applied = machine.step(1_000_000)!;
           expect(applied.envelope).toBe(envelope);
           expect(shown(applied)).toEqual(answers[i]);
@@ -361,7 +361,7 @@ describe("the state hash tells", () => {
     const of = (...terms: number[]): string => {
       const { machine } = new Member();
       terms.forEach((one, i) => {
-        machine.begin({ index: logIndex(i + 1), term: term(one), data: new Uint8Array(), wanted: () => true });
+        machine.begin({ index: logIndex(i + 1), term: term(one), data: new Uint8Array(), isAwaited: () => true });
         expect(machine.step(1)).toMatchObject({ envelope: undefined, outcome: { ok: true } });
       });
       return machine.stateHash;
@@ -573,19 +573,19 @@ describe("what must not happen", () => {
     const { machine } = new Member();
     const data = new Uint8Array();
     expect(() => machine.step(1)).toThrow(InvariantError);
-    machine.begin({ index: logIndex(1), term: term(1), data, wanted: () => true });
-    expect(() => machine.begin({ index: logIndex(2), term: term(1), data, wanted: () => true })).toThrow(
+    machine.begin({ index: logIndex(1), term: term(1), data, isAwaited: () => true });
+    expect(() => machine.begin({ index: logIndex(2), term: term(1), data, isAwaited: () => true })).toThrow(
       InvariantError,
     );
     machine.step(1);
-    expect(() => machine.begin({ index: logIndex(1), term: term(1), data, wanted: () => true })).toThrow(
+    expect(() => machine.begin({ index: logIndex(1), term: term(1), data, isAwaited: () => true })).toThrow(
       InvariantError,
     );
     // One left out.
-    expect(() => machine.begin({ index: logIndex(3), term: term(1), data, wanted: () => true })).toThrow(
+    expect(() => machine.begin({ index: logIndex(3), term: term(1), data, isAwaited: () => true })).toThrow(
       InvariantError,
     );
-    machine.begin({ index: logIndex(2), term: term(1), data, wanted: () => true });
+    machine.begin({ index: logIndex(2), term: term(1), data, isAwaited: () => true });
     expect(machine.step(1)?.index).toBe(2);
   });
 
@@ -596,7 +596,7 @@ describe("what must not happen", () => {
     const begin =
       (data: Uint8Array): (() => void) =>
       () =>
-        member.machine.begin({ index: logIndex(2), term: term(1), data, wanted: () => true });
+        member.machine.begin({ index: logIndex(2), term: term(1), data, isAwaited: () => true });
     expect(begin(bytes("\x01\x05"))).toThrow(expect.objectContaining({ name: "StoreError", code: "INTERNAL" }));
     expect(begin(bytes("\x09 from the future"))).toThrow(
       expect.objectContaining({ name: "StoreError", code: "FORMAT_TOO_NEW" }),

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, NO_LEASE, revision } from "../../../src/base/ids.ts";
-import { PackedRange, writeAnswer } from "../../../src/protocol/fast-path.ts";
+import { PackedRange, writeResponse } from "../../../src/protocol/fast-path.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import { pack } from "../../../src/protocol/msgpack.ts";
 import { RESULTS } from "../../../src/protocol/request-table.ts";
@@ -30,11 +30,11 @@ import {
   encodeMeta,
   encodePut,
   encodeTombstone,
-  FORM,
   leaseKey,
   type MemberRecord,
   memberKey,
   PackedPut,
+  RESULT_FORM,
 } from "../../../src/state-machine/records.ts";
 import { HEADROOM } from "../../../src/state-machine/state-store.ts";
 import { revisionKey } from "../../../src/storage/revision-list.ts";
@@ -63,9 +63,9 @@ const client: ClientRecord = {
   lastSequence: 9,
   lowest: 4,
   operations: [
-    { sequence: 4, index: 31, position: 0, form: FORM.put, revision: 7, bytes: undefined },
-    { sequence: 9, index: 32, position: 0, form: FORM.result, revision: 8, bytes: hex("aabb") },
-    { sequence: 5, index: 30, position: 0, form: FORM.dropped, revision: 6, bytes: undefined },
+    { sequence: 4, index: 31, position: 0, form: RESULT_FORM.put, revision: 7, bytes: undefined },
+    { sequence: 9, index: 32, position: 0, form: RESULT_FORM.result, revision: 8, bytes: hex("aabb") },
+    { sequence: 5, index: 30, position: 0, form: RESULT_FORM.evicted, revision: 6, bytes: undefined },
   ],
 };
 const member = { id: memberId(0xb2n), name: "n2", peerUrls: ["p", "ö"], clientUrls: ["c"], isLearner: true };
@@ -166,7 +166,7 @@ describe("round trip", () => {
         const result = new PackedRange(revision(9), [packed, packed], true, sub);
         const plain: RangeResult = { kind: "range", revision: revision(9), kvs: [one, one], more: true, count: sub };
         expect(result.kvs).toEqual(plain.kvs);
-        const written = writeAnswer(7, 3, result)!;
+        const written = writeResponse(7, 3, result)!;
         expect(Buffer.compare(written, pack([null, null, 7, 3, RESULTS.write(plain)]))).toBe(0);
         const key = revisionKey(one.modRevision, sub);
         const head = {
@@ -207,7 +207,7 @@ describe("round trip", () => {
         sequence: counter,
         index: counter,
         position,
-        form: fc.constantFrom(FORM.put, FORM.dropped),
+        form: fc.constantFrom(RESULT_FORM.put, RESULT_FORM.evicted),
         revision: counter,
         bytes: fc.constant(undefined),
       }),
@@ -215,7 +215,7 @@ describe("round trip", () => {
         sequence: counter,
         index: counter,
         position,
-        form: fc.constantFrom(FORM.result, FORM.refused),
+        form: fc.constantFrom(RESULT_FORM.result, RESULT_FORM.rejected),
         revision: counter,
         bytes: value,
       }),

@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { OperationId } from "../../../src/protocol/channel.ts";
-import { NOBODY, THE_MEMBER } from "../../../src/protocol/identity.ts";
+import { ANONYMOUS, SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { PermissionType } from "../../../src/protocol/permission.ts";
 import type { Request, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Command, UsersCommand } from "../../../src/state-machine/command.ts";
@@ -24,7 +24,7 @@ class Cluster extends Member {
       { kind: "userGrantRole", name: "ben", role: "b" },
       { kind: "authEnable", signingKey: bytes("key") },
     ];
-    for (const command of commands) this.by(NOBODY, command);
+    for (const command of commands) this.by(ANONYMOUS, command);
     this.grant("a", "readwrite", "a");
     this.grant("b", "readwrite", "b");
     this.ann = this.machine.users.user("ann")!.number;
@@ -34,7 +34,7 @@ class Cluster extends Member {
   grant(name: string, type: PermissionType, prefix: string): void {
     const rangeEnd = bytes(String.fromCharCode(prefix.charCodeAt(0) + 1));
     const permission = { type, key: bytes(prefix), rangeEnd };
-    this.by(THE_MEMBER, { kind: "roleGrantPermission", name, permission });
+    this.by(SYSTEM_USER, { kind: "roleGrantPermission", name, permission });
   }
 
   /** What becomes of the command: OK, or the code of the refusal. */
@@ -52,26 +52,26 @@ test("a write is checked by the users of its place in the log", () => {
   const cluster = new Cluster();
   expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
   expect(cluster.by(cluster.ben, put("a1"))).toBe("PERMISSION_DENIED");
-  expect(cluster.by(NOBODY, put("a1"))).toBe("UNAUTHENTICATED");
-  cluster.by(THE_MEMBER, { kind: "userRevokeRole", name: "ann", role: "a" });
+  expect(cluster.by(ANONYMOUS, put("a1"))).toBe("UNAUTHENTICATED");
+  cluster.by(SYSTEM_USER, { kind: "userRevokeRole", name: "ann", role: "a" });
   expect(cluster.by(cluster.ann, put("a1"))).toBe("PERMISSION_DENIED");
   expect(cluster.machine.revision).toBe(2);
 });
 
 test("a user that is made again under the same name is another one", () => {
   const cluster = new Cluster();
-  cluster.by(THE_MEMBER, { kind: "userDelete", name: "ann" });
-  cluster.by(THE_MEMBER, { kind: "userAdd", name: "ann", hash: "" });
-  cluster.by(THE_MEMBER, { kind: "userGrantRole", name: "ann", role: "a" });
+  cluster.by(SYSTEM_USER, { kind: "userDelete", name: "ann" });
+  cluster.by(SYSTEM_USER, { kind: "userAdd", name: "ann", hash: "" });
+  cluster.by(SYSTEM_USER, { kind: "userGrantRole", name: "ann", role: "a" });
   expect(cluster.by(cluster.ann, put("a1"))).toBe("UNAUTHENTICATED");
 });
 
 test("the end of a role leaves the same state hash on members that have restarted", () => {
   const [steady, restarted] = [new Cluster(), new Cluster()];
   for (const cluster of [steady, restarted]) {
-    cluster.by(THE_MEMBER, { kind: "userGrantRole", name: "root", role: "a" });
+    cluster.by(SYSTEM_USER, { kind: "userGrantRole", name: "root", role: "a" });
     if (cluster === restarted) cluster.reload();
-    cluster.by(THE_MEMBER, { kind: "roleDelete", name: "a" });
+    cluster.by(SYSTEM_USER, { kind: "roleDelete", name: "a" });
   }
   expect(restarted.machine.stateHash).toBe(steady.machine.stateHash);
 });
@@ -95,11 +95,11 @@ describe("a request needs the right to", () => {
     const cluster = new Cluster();
     cluster.by(cluster.ben, { kind: "leaseGrant", id: leaseId(7), ttl: 60 });
     cluster.by(cluster.ben, put("b1", { lease: leaseId(7) }));
-    expect(cluster.machine.access.refusal(cluster.ann, own)).toBeUndefined();
+    expect(cluster.machine.access.authorize(cluster.ann, own)).toBeUndefined();
     cluster.grant("a", "write", "b");
     if (!("prevKv" in request))
-      cluster.by(THE_MEMBER, { kind: "roleRevokePermission", name: "a", key: bytes("b"), rangeEnd: bytes("c") });
-    expect(cluster.machine.access.refusal(cluster.ann, request)).toMatchObject({ code: "PERMISSION_DENIED" });
+      cluster.by(SYSTEM_USER, { kind: "roleRevokePermission", name: "a", key: bytes("b"), rangeEnd: bytes("c") });
+    expect(cluster.machine.access.authorize(cluster.ann, request)).toMatchObject({ code: "PERMISSION_DENIED" });
   });
 });
 
@@ -146,7 +146,7 @@ test("a restart keeps users, rights and the switch", () => {
   expect(cluster.machine.stateHash).toBe(before);
   expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
   expect(cluster.by(cluster.ann, put("b1"))).toBe("PERMISSION_DENIED");
-  expect(cluster.by(NOBODY, put("a1"))).toBe("UNAUTHENTICATED");
+  expect(cluster.by(ANONYMOUS, put("a1"))).toBe("UNAUTHENTICATED");
 });
 
 test("a transaction checks each lease once, because that visits all keys on the lease", () => {
@@ -154,7 +154,7 @@ test("a transaction checks each lease once, because that visits all keys on the 
   const [own, other] = [leaseId(1), leaseId(2)];
   for (const id of [own, other]) cluster.by(cluster.ben, { kind: "leaseGrant", id, ttl: 60 });
   cluster.by(cluster.ben, put("b", { lease: other }));
-  const checks = vi.spyOn(cluster.machine.access.rights(cluster.ann)!, "useLease");
+  const checks = vi.spyOn(cluster.machine.access.permissions(cluster.ann)!, "useLease");
   const txn = (...success: RequestOp[]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
   const [first, second] = [put("a1", { lease: own }), put("a2", { lease: own })];
   expect(cluster.by(cluster.ann, txn(first, txn(second)))).toBe("OK");

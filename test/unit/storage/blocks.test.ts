@@ -4,7 +4,7 @@ import { encodeUtf8, get32, toHex } from "../../../src/base/bytes.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { Blocks, Packer, recordIn, Unpacker } from "../../../src/storage/blocks.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
-import { openRecord, RECORD_CRC_BYTES, roomyRecord, sealRecord } from "../../../src/storage/state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, sealRecord, withHeadroom } from "../../../src/storage/state-record.ts";
 import { FastClock } from "../../support/clock.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { seededRandom } from "../../support/random.ts";
@@ -17,7 +17,7 @@ type Stored = readonly [key: Uint8Array, stored: Uint8Array];
 function pack(revisions: readonly (readonly [main: number, sub: number, payload: Uint8Array])[]) {
   const records: Stored[] = [];
   const packer = new Packer(checksum, (key, stored) => records.push([key.slice(), stored.slice()]));
-  for (const [main, sub, payload] of revisions) packer.add(main, sub, roomyRecord(payload));
+  for (const [main, sub, payload] of revisions) packer.add(main, sub, withHeadroom(payload));
   packer.end();
   return { records, blocks: packer.blocks };
 }
@@ -94,7 +94,7 @@ describe("blocks of revisions", () => {
             living.push(`${at}.${sub}`);
             continue;
           }
-          const place = run.placeOf(at, sub);
+          const place = run.slotOf(at, sub);
           expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
           if (drops.next().value) run.drop(place, payload.length + 17);
           else living.push(`${at}.${sub}`);
@@ -106,7 +106,7 @@ describe("blocks of revisions", () => {
         ] as const)
           expect(directory.find(at, sub)).toBeUndefined();
 
-        const notes = blocks.filter((run) => run.living < run.count).map((run): Stored => [run.noteKey, run.note]);
+        const notes = blocks.filter((run) => run.live < run.count).map((run): Stored => [run.noteKey, run.note]);
         const unpacker = new Unpacker();
         const told: string[] = [];
         for (const [key, value] of [...notes, ...records]) {
@@ -118,7 +118,7 @@ describe("blocks of revisions", () => {
         }
         expect(told).toEqual(living);
         const summary = (list: typeof blocks) =>
-          list.map(({ key, count, living, dead, deadBytes }) => [toHex(key), count, living, dead, deadBytes]);
+          list.map(({ key, count, live: living, dead, deadBytes }) => [toHex(key), count, living, dead, deadBytes]);
         expect(summary(unpacker.blocks)).toEqual(summary(blocks));
 
         const again = new Unpacker();

@@ -95,14 +95,14 @@ const STORIES: Readonly<Record<string, Story>> = {
       await append(dir, told, round * 8 + 1, round * 8 + 5);
       await dir.state.flush(at(told.last, 1));
       await dir.wal.syncTail();
-      dir.wal.release(at(told.last - 2, 1));
+      dir.wal.compact(at(told.last - 2, 1));
       await append(dir, told, told.last + 1, told.last + 3);
     }
     await dir.close();
     const again = await resume(disk, SMALL);
     await append(again, told, told.last + 1, told.last + 2);
     await again.state.flush(at(told.last, 1));
-    again.wal.release(at(told.last, 1));
+    again.wal.compact(at(told.last, 1));
     // While the records of the past are deleted, the log goes on.
     await append(again, told, told.last + 1, told.last + 3);
     await again.close();
@@ -117,7 +117,7 @@ const STORIES: Readonly<Record<string, Story>> = {
     await append(dir, told, 7, 10);
     await flushed;
     await tail;
-    dir.wal.release(at(5, 1));
+    dir.wal.compact(at(5, 1));
     await append(dir, told, 11, 12);
     const second = dir.state.flush(at(12, 1));
     await append(dir, told, 13, 14);
@@ -154,7 +154,7 @@ const STORIES: Readonly<Record<string, Story>> = {
       applyEntry(state, one);
     }
     await state.flush(at(told.last, 1));
-    dir.wal.release(at(told.last - 1, 1));
+    dir.wal.compact(at(told.last - 1, 1));
     await append({ ...dir, state }, told, told.last + 1, told.last + 2);
     await state.close();
     await dir.close();
@@ -236,7 +236,7 @@ describe(`a crash between every two steps (seed ${seed})`, () => {
             if (random() < 0.5) await dir.wal.syncTail();
             if (random() < 0.5 && dir.state.appliedIndex > 0) {
               const to = Math.max(dir.recovered.base.index, dir.state.appliedIndex - randomInt(random, 0, 4));
-              dir.wal.release(at(to, to === 0 ? 0 : 1));
+              dir.wal.compact(at(to, to === 0 ? 0 : 1));
             }
           }
           await dir.close();

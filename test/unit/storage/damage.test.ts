@@ -48,7 +48,7 @@ async function build(directory: string): Promise<void> {
       await run(dir, first, end);
       // Not after the last: a restart has something to replay.
       if (end < to) await dir.state.flush(at(end, 1));
-      if (dir.state.appliedIndex >= releaseTo) dir.wal.release(at(releaseTo, 1));
+      if (dir.state.appliedIndex >= releaseTo) dir.wal.compact(at(releaseTo, 1));
     }
     await dir.close();
   }

@@ -87,7 +87,7 @@ describe(`in memory (seed ${seed})`, () => {
         for (let last = 10; last <= 90; last += 10) {
           await run(dir, last - 9, last);
           await dir.state.flush(at(last, 1));
-          dir.wal.release(at(last, 1));
+          dir.wal.compact(at(last, 1));
         }
         disk.onStep = undefined;
         expect(failures, failing).toBe(3);

@@ -21,23 +21,23 @@ const KEY = recordKey(0x0102_0304_0506);
 const plain: WalRecord = {
   identity,
   generation: 1,
-  released: at(0, 0),
+  compacted: at(0, 0),
   oldest: 1,
   hardState: hard(0, 0),
-  cutFrom: undefined,
+  truncateFrom: undefined,
   install: undefined,
-  noted: [],
+  seenMembers: [],
   entries: [],
 };
 const full: WalRecord = {
   identity: { memberId: memberId(0xfedc_ba98_7654_3210n), clusterId: clusterId(2n), incarnation: 3 },
   generation: 4,
-  released: at(5, 6),
+  compacted: at(5, 6),
   oldest: 7,
   hardState: hard(8, 9, 0xffff_ffff_ffff_ffffn),
-  cutFrom: logIndex(10),
+  truncateFrom: logIndex(10),
   install: { ...at(11, 12), conf: { ...conf, votersOutgoing: [memberId(7n)], autoLeave: true } },
-  noted: [memberId(13n), memberId(14n)],
+  seenMembers: [memberId(13n), memberId(14n)],
   entries: [entry(15, 16, "ab"), { ...entry(16, 16, ""), kind: "confChange" }],
 };
 
@@ -50,14 +50,14 @@ const record: fc.Arbitrary<WalRecord> = fc
   .record({
     identity: fc.record({ memberId: id, clusterId: id.map((n) => clusterId(n)), incarnation: counter }),
     generation: counter,
-    released: position,
+    compacted: position,
     oldest: counter,
     hardState: fc.record({
       term: counter.map((n) => term(n)),
       votedFor: maybe(id),
       commit: counter.map((n) => logIndex(n)),
     }),
-    cutFrom: maybe(counter.map((n) => logIndex(n))),
+    truncateFrom: maybe(counter.map((n) => logIndex(n))),
     install: maybe(
       fc
         .tuple(
@@ -72,7 +72,7 @@ const record: fc.Arbitrary<WalRecord> = fc
         )
         .map(([where, inForce]) => ({ ...where, conf: inForce })),
     ),
-    noted: list,
+    seenMembers: list,
     first: fc.nat(1_000_000),
     entries: fc.array(
       fc.record({

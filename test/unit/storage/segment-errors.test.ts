@@ -13,23 +13,23 @@ import { create, expectRecords, restart, run } from "../../support/storage-membe
 const SEGMENT_BYTES = 4_000;
 const ERROR = new StoreError("DISK_FAILED", { message: "too many open files", details: { reason: "failed" } });
 
-/** A data directory whose disk rejects `method` for each segment while `fault.isOn` is true. */
+/** A data directory whose disk rejects `method` for each segment while `fault.isEnabled` is true. */
 async function member(method: "openDatabase" | "rename") {
   const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(1) });
   await create(disk);
-  const fault = { isOn: false };
+  const fault = { isEnabled: false };
   const faulty = new Proxy<Disk>(disk, {
     get:
       (_, name) =>
       (path: string, ...rest: unknown[]) =>
-        fault.isOn && name === method && path.startsWith("wal/")
+        fault.isEnabled && name === method && path.startsWith("wal/")
           ? Promise.reject(ERROR)
           : Reflect.get(disk, name).call(disk, path, ...rest),
   });
   const warnings: string[] = [];
   const log = { ...silent, warn: (fields: object, text: string) => warnings.push(`${text} ${JSON.stringify(fields)}`) };
   const dir = await openDataDir(faulty, { checksum, log, segmentBytes: SEGMENT_BYTES });
-  fault.isOn = true;
+  fault.isEnabled = true;
   return { disk, dir, fault, warnings };
 }
 
@@ -53,7 +53,7 @@ test("the WAL goes on if the next segment can be created by the time it is neede
   const large = (index: number) => batch(hard(1, 0), { entries: [entry(index, 1, "x".repeat(2 * SEGMENT_BYTES))] });
   await dir.wal.append(large(1));
   await dir.wal.syncTail();
-  fault.isOn = false;
+  fault.isEnabled = false;
   await dir.wal.append(large(2));
   await dir.close();
 });
@@ -63,10 +63,10 @@ test("a segment that cannot be removed is logged once, and removed later", async
   await dir.state.scan(() => {});
   await run(dir, 1, 40);
   await dir.state.flush(at(40, 1));
-  dir.wal.release(at(40, 1));
+  dir.wal.compact(at(40, 1));
   await run(dir, 41, 60);
   expect(warnings).toEqual([expect.stringMatching(/could not remove a WAL segment.*too many open files/)]);
-  fault.isOn = false;
+  fault.isEnabled = false;
   await run(dir, 61, 70);
   await dir.close();
   expect(await disk.list("wal")).not.toContain("1");

@@ -31,7 +31,7 @@ test("more than ten segments are read in their order, and go one by one with wha
   // So many steps that each of the first segments is once needed for its last record alone.
   for (const base of [...Array.from({ length: 20 }, (_, i) => i + 1), LAST]) {
     const dir = await start(disk);
-    dir.wal.release(at(base, 1));
+    dir.wal.compact(at(base, 1));
     await dir.wal.append(batch(hard(1, LAST, 0xa1n)));
     await dir.close();
     const again = await start(disk);

@@ -20,7 +20,7 @@ async function member(): Promise<{ readonly disk: MemoryDisk; readonly names: re
   const dir = await open(disk, SMALL);
   await run(dir, 1, 20);
   await dir.state.flush(at(15, 1));
-  dir.wal.release(at(12, 1));
+  dir.wal.compact(at(12, 1));
   await run(dir, 21, LAST);
   await dir.close();
   const names: string[] = [];

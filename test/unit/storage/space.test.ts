@@ -1,7 +1,7 @@
 /** What dropped revisions take on a real disk, and that it is given back. */
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
-import { isWasteful, Space } from "../../../src/storage/reclaim.ts";
+import { isWasteful, SpaceTracker } from "../../../src/storage/reclaim.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { RECORD_CRC_BYTES } from "../../../src/storage/state-record.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -93,6 +93,6 @@ test("revisions that LevelDB compacted while a snapshot still showed them are gi
   await snapshot.close();
   await database.compact(first, end);
   expect(await database.storedBytes(first, end)).toBeGreaterThan(50 * VALUE_BYTES);
-  await new Space().reclaim(database, 101, () => true);
+  await new SpaceTracker().reclaim(database, 101, () => true);
   expect(await database.storedBytes(first, end)).toBeLessThan(VALUE_BYTES);
 });

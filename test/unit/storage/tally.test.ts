@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
-import { Tally } from "../../../src/storage/keyspace-checksum.ts";
+import { KeyspaceChecksum } from "../../../src/storage/keyspace-checksum.ts";
 import { sealRecord } from "../../../src/storage/state-record.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -9,7 +9,7 @@ import { checksum, revisionKey } from "../../support/storage.ts";
 
 const seed = testSeed();
 
-function encoded(tally: Tally): Uint8Array {
+function encoded(tally: KeyspaceChecksum): Uint8Array {
   const bytes = new Uint8Array(3 + tally.encodedBytes);
   tally.encodeInto(bytes, 3);
   return bytes;
@@ -24,8 +24,8 @@ const revision = (main: number, sub = 0): readonly [Uint8Array, Uint8Array] => {
   return [key, sealRecord(key, Uint8Array.of(main & 255), checksum)];
 };
 
-function tallyOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): Tally {
-  const tally = new Tally();
+function tallyOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): KeyspaceChecksum {
+  const tally = new KeyspaceChecksum();
   for (const [key, stored] of records) tally.add(key, stored);
   return tally;
 }
@@ -33,7 +33,7 @@ function tallyOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): Tally
 describe("Tally", () => {
   test("golden bytes: highest revision, spaces with counts and sums", () => {
     const tally = tallyOf([revision(5, 1), lease(1, 9)]);
-    tally.rise(5, 1);
+    tally.advanceHighest(5, 1);
     const sum = new DataView(lease(1, 9)[1].buffer).getUint32(0).toString(16).padStart(16, "0");
     expect(toHex(encoded(tally).subarray(3)), FROZEN).toBe(
       `${"0000000000000005"}${"00000001"}02${"01"}${"0000000000000001"}${"0000000000000006"}02${"0000000000000001"}${sum}`,
@@ -41,24 +41,24 @@ describe("Tally", () => {
   });
 
   test("only what lies above every revision ever written is new", () => {
-    const tally = new Tally();
-    expect(tally.rise(0, 0)).toBe(true);
-    expect(tally.rise(4, 1)).toBe(true);
-    expect(tally.rise(4, 1)).toBe(false);
-    expect(tally.rise(4, 0)).toBe(false);
-    expect(tally.rise(3, 9)).toBe(false);
-    expect(tally.rise(4, 2)).toBe(true);
-    expect(tally.clone().rise(4, 2)).toBe(false);
+    const tally = new KeyspaceChecksum();
+    expect(tally.advanceHighest(0, 0)).toBe(true);
+    expect(tally.advanceHighest(4, 1)).toBe(true);
+    expect(tally.advanceHighest(4, 1)).toBe(false);
+    expect(tally.advanceHighest(4, 0)).toBe(false);
+    expect(tally.advanceHighest(3, 9)).toBe(false);
+    expect(tally.advanceHighest(4, 2)).toBe(true);
+    expect(tally.clone().advanceHighest(4, 2)).toBe(false);
   });
 
   test("says what differs", () => {
     const records = [revision(1), revision(2), lease(1, 1), lease(2, 2)];
     const tally = tallyOf(records);
-    expect(tally.differs(tallyOf([...records].reverse()))).toBeUndefined();
-    expect(tally.differs(tallyOf(records.slice(1)))).toMatch(/space 1 should hold 2 records and holds 1/);
-    expect(tallyOf(records.slice(2)).differs(tally)).toMatch(/space 1 should hold 0 records and holds 2/);
-    expect(tally.differs(tallyOf([revision(1), revision(3), ...records.slice(2)]))).toMatch(/not the ones/);
-    expect(tally.differs(tallyOf([...records.slice(0, 3), lease(2, 3)]))).toMatch(/not the ones/);
+    expect(tally.describeMismatch(tallyOf([...records].reverse()))).toBeUndefined();
+    expect(tally.describeMismatch(tallyOf(records.slice(1)))).toMatch(/space 1 should hold 2 records and holds 1/);
+    expect(tallyOf(records.slice(2)).describeMismatch(tally)).toMatch(/space 1 should hold 0 records and holds 2/);
+    expect(tally.describeMismatch(tallyOf([revision(1), revision(3), ...records.slice(2)]))).toMatch(/not the ones/);
+    expect(tally.describeMismatch(tallyOf([...records.slice(0, 3), lease(2, 3)]))).toMatch(/not the ones/);
   });
 
   test(`counts as the set of records does, through bytes too (seed ${seed})`, () => {
@@ -66,7 +66,7 @@ describe("Tally", () => {
     fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const held = new Map<string, readonly [Uint8Array, Uint8Array]>();
-        let tally = new Tally();
+        let tally = new KeyspaceChecksum();
         for (const [id, value, isRevision, removes] of operations) {
           const [key, stored] = isRevision ? revision(id, value) : lease(id, value);
           const old = held.get(toHex(key));
@@ -76,9 +76,9 @@ describe("Tally", () => {
             tally.add(key, stored);
             held.set(toHex(key), [key, stored]);
           }
-          tally = Tally.decode(encoded(tally.clone()), 3);
+          tally = KeyspaceChecksum.decode(encoded(tally.clone()), 3);
         }
-        expect(tally.differs(tallyOf([...held.values()]))).toBeUndefined();
+        expect(tally.describeMismatch(tallyOf([...held.values()]))).toBeUndefined();
         // Nothing is left of a space that is empty: equal contents have equal bytes.
         expect(toHex(encoded(tally))).toBe(toHex(encoded(tallyOf([...held.values()]))));
       }),
@@ -88,14 +88,14 @@ describe("Tally", () => {
 
   test(`random bytes are refused or read, and bytes too many or too few refused (seed ${seed})`, () => {
     const bytes = encoded(tallyOf([revision(1), lease(1, 1)]));
-    expect(() => Tally.decode(Uint8Array.from([...bytes, 0]), 3)).toThrow(RangeError);
+    expect(() => KeyspaceChecksum.decode(Uint8Array.from([...bytes, 0]), 3)).toThrow(RangeError);
     for (let length = 0; length < bytes.length; length++) {
-      expect(() => Tally.decode(bytes.subarray(0, length), 3)).toThrow(RangeError);
+      expect(() => KeyspaceChecksum.decode(bytes.subarray(0, length), 3)).toThrow(RangeError);
     }
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 70 }), (random) => {
         try {
-          Tally.decode(random, 0);
+          KeyspaceChecksum.decode(random, 0);
         } catch (error) {
           expect(error).toBeInstanceOf(RangeError);
         }

@@ -52,7 +52,7 @@ describe("ValueCache", () => {
         [name(1), ABSENT],
       ]);
       for (let n = 2; n < count; n++) flushed.set(name(n), value(2));
-      cache.absorb(flushed, new RevisionList());
+      cache.addFlushed(flushed, new RevisionList());
       expect(cache.get(name(0))).toEqual(value(2));
       expect(cache.get(name(1))).toBe(ABSENT);
       expect(cache.get(name(count - 1))).toEqual(value(2));
@@ -67,7 +67,7 @@ describe("ValueCache", () => {
     const cache = new ValueCache(20_000);
     for (let flush = 0; flush < 100; flush++) {
       const flushed = Array.from({ length: 1 + (flush % 30) }, (_, n) => [`${flush}.${n}`, value(n)] as const);
-      cache.absorb(new Map(flushed), new RevisionList());
+      cache.addFlushed(new Map(flushed), new RevisionList());
     }
     let bytes = 0;
     for (let flush = 0; flush < 100; flush++) {

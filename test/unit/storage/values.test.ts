@@ -5,10 +5,10 @@
 import { readdir, readlink, rm, symlink } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, expect, test, vi } from "vitest";
-import { equalBytes, LONG_VALUE } from "../../../src/base/bytes.ts";
+import { equalBytes, LARGE_VALUE } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex } from "../../../src/base/ids.ts";
-import { LongRecord, type RevisionRecord } from "../../../src/base/large-record.ts";
+import { LargeRecord, type RevisionRecord } from "../../../src/base/large-record.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
@@ -17,8 +17,8 @@ import { createDataDir, type DataDir, openDataDir } from "../../../src/storage/d
 import { mainOf } from "../../../src/storage/keyspace-checksum.ts";
 import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
 import { createState, StateBackend, type StateSnapshot } from "../../../src/storage/state-backend.ts";
-import { RECORD_CRC_BYTES, roomyRecord } from "../../../src/storage/state-record.ts";
-import { Values } from "../../../src/storage/value-log.ts";
+import { RECORD_CRC_BYTES, withHeadroom } from "../../../src/storage/state-record.ts";
+import { ValueLog } from "../../../src/storage/value-log.ts";
 import { recordKey } from "../../../src/storage/wal-record.ts";
 import { FastClock } from "../../support/clock.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -43,21 +43,21 @@ function payloadOf(main: number, valueBytes: number): Uint8Array {
 /** As the machine gives it to the store. The value of a long record is a part of `payload`. */
 function recordOf(payload: Uint8Array): RevisionRecord {
   const value = payload.subarray(HEAD_BYTES);
-  if (value.length < LONG_VALUE) return roomyRecord(payload);
-  return new LongRecord(roomyRecord(payload.subarray(0, HEAD_BYTES)), value, checksum(value));
+  if (value.length < LARGE_VALUE) return withHeadroom(payload);
+  return new LargeRecord(withHeadroom(payload.subarray(0, HEAD_BYTES)), value, checksum(value));
 }
 
-async function open(disk: MemoryDisk): Promise<{ state: StateBackend; values: Values }> {
-  const values = await Values.open({ disk, checksum, segmentBytes: SEGMENT }, []);
+async function open(disk: MemoryDisk): Promise<{ state: StateBackend; values: ValueLog }> {
+  const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
   const state = await StateBackend.open({ disk, generation: 1, checksum, values });
   return { state, values };
 }
 
 /** The length of a record that `writeLong` writes. */
-const RECORD_BYTES = RECORD_CRC_BYTES + HEAD_BYTES + LONG_VALUE;
+const RECORD_BYTES = RECORD_CRC_BYTES + HEAD_BYTES + LARGE_VALUE;
 
 function writeLong(state: StateBackend, main: number): void {
-  state.writeRevision(main, 0, recordOf(payloadOf(main, LONG_VALUE)));
+  state.writeRevision(main, 0, recordOf(payloadOf(main, LARGE_VALUE)));
 }
 
 function differences(found: Model, should: Model): string[] {
@@ -119,7 +119,8 @@ class Life {
     const random = this.#random;
     for (let count = randomInt(random, 1, 8); count > 0; count--) {
       const main = ++this.main;
-      const valueBytes = random() < 0.3 ? randomInt(random, 0, 200) : randomInt(random, LONG_VALUE - 2, 3 * LONG_VALUE);
+      const valueBytes =
+        random() < 0.3 ? randomInt(random, 0, 200) : randomInt(random, LARGE_VALUE - 2, 3 * LARGE_VALUE);
       const payload = payloadOf(main, random() < 0.05 ? 20 << 10 : valueBytes);
       this.#model.set(main, payload);
       state.writeRevision(main, 0, recordOf(payload));
@@ -148,7 +149,7 @@ class Life {
 /** The revision of an entry is its index. It lives for a while that only its number decides. */
 const diesAt = (main: number): number => main + [3, 7, 40, 400][(main * 7_919) % 4]!;
 const dataOf = (index: number, ofTerm: number): Uint8Array => {
-  return payloadOf(1_000 * index + ofTerm, index % 4 === 0 ? 30 : LONG_VALUE + ((index * 7_919) % (2 * LONG_VALUE)));
+  return payloadOf(1_000 * index + ofTerm, index % 4 === 0 ? 30 : LARGE_VALUE + ((index * 7_919) % (2 * LARGE_VALUE)));
 };
 
 function apply(state: StateBackend, index: number, data: Uint8Array): void {
@@ -207,7 +208,7 @@ class Member {
         added.push(one);
         logged.set(index, one.data);
       }
-      const cut = from <= last ? { cutFrom: logIndex(from) } : {};
+      const cut = from <= last ? { truncateFrom: logIndex(from) } : {};
       await dir.wal.append(batch(hard(this.term, this.committed), { entries: added, ...cut }));
       for (const { index, term: own } of added) this.terms.set(index, own);
       last = to;
@@ -219,7 +220,7 @@ class Member {
         const release = this.applied - randomInt(random, 0, 3);
         if (release > base.index) {
           base = { index: release };
-          dir.wal.release(at(release, this.terms.get(release)!));
+          dir.wal.compact(at(release, this.terms.get(release)!));
         }
       }
     }
@@ -315,7 +316,7 @@ describe(`long values (seed ${seed})`, () => {
       apply(dir.state, index, data);
     }
     await dir.state.flush(at(40, 1));
-    dir.wal.release(at(40, 1));
+    dir.wal.compact(at(40, 1));
     // The log would remove its segments now, but the power fails before that.
     const cut = new Promise<void>((resolve) => {
       disk.onStep = (what, path) => {
@@ -336,24 +337,24 @@ describe(`long values (seed ${seed})`, () => {
 
   test("one whose entry was written again after a cut is where it was written last", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
-    const values = await Values.open({ disk, checksum, segmentBytes: SEGMENT }, []);
-    for (const name of [1, 2]) values.began(name, await disk.openDatabase(`wal/${name}`, { create: true }));
-    const entry = payloadOf(1, 2 * LONG_VALUE);
-    values.logged(entry, 1, 5, 113);
-    values.logged(entry, 2, 9, 200);
-    const value = entry.subarray(10, 10 + LONG_VALUE);
-    expect(values.find(value)).toMatchObject({ record: 9, at: 210, length: LONG_VALUE });
+    const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
+    for (const name of [1, 2]) values.onCreated(name, await disk.openDatabase(`wal/${name}`, { create: true }));
+    const entry = payloadOf(1, 2 * LARGE_VALUE);
+    values.onEntryWritten(entry, 1, 5, 113);
+    values.onEntryWritten(entry, 2, 9, 200);
+    const value = entry.subarray(10, 10 + LARGE_VALUE);
+    expect(values.find(value)).toMatchObject({ record: 9, at: 210, length: LARGE_VALUE });
     expect(values.find(value.slice())).toBeUndefined();
     // The member may still have the array, but its segment is gone.
-    values.forget();
-    expect(values.released(2, undefined)).toBe(true);
+    values.resetLiveCounts();
+    expect(values.onReleased(2, undefined)).toBe(true);
     expect(values.find(value)).toBeUndefined();
   });
 
   test("are found at once among all entries of a message, in whatever order these were written", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
-    const values = await Values.open({ disk, checksum, segmentBytes: SEGMENT }, []);
-    values.began(1, await disk.openDatabase("wal/1", { create: true }));
+    const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
+    values.onCreated(1, await disk.openDatabase("wal/1", { create: true }));
     const LOOKUPS = 20_000;
     /** Milliseconds for `LOOKUPS` among so many entries: the shortest of five times, because the machine may be busy. */
     const timeAmong = (length: number): number => {
@@ -361,7 +362,7 @@ describe(`long values (seed ${seed})`, () => {
       const entries = Array.from({ length }, (_, i) => message.subarray(10 * i, 10 * i + 10));
       const order = [...entries.keys()];
       [order[7], order[9]] = [9, 7];
-      for (const i of order) values.logged(entries[i]!, 1, i, 100);
+      for (const i of order) values.onEntryWritten(entries[i]!, 1, i, 100);
       const sought = entries.map((entry) => entry.subarray(2));
       const times = Array.from({ length: 5 }, () => {
         const begun = performance.now();
@@ -378,20 +379,20 @@ describe(`long values (seed ${seed})`, () => {
   });
 
   test.each([
-    ["a small part", 100, LONG_VALUE],
-    ["most", 1, LONG_VALUE + 10],
+    ["a small part", 100, LARGE_VALUE],
+    ["most", 1, LARGE_VALUE + 10],
   ])("do not keep a log entry in memory of which they are %s", async (_, parts, keptBytes) => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 0), [], checksum);
     const { state } = await open(disk);
-    const value = new Uint8Array(10 + parts * LONG_VALUE).fill(7).subarray(10, 10 + LONG_VALUE);
-    const record = new LongRecord(roomyRecord(Uint8Array.of(1)), value, checksum(value));
+    const value = new Uint8Array(10 + parts * LARGE_VALUE).fill(7).subarray(10, 10 + LARGE_VALUE);
+    const record = new LargeRecord(withHeadroom(Uint8Array.of(1)), value, checksum(value));
     state.writeRevision(2, 0, record);
     await state.flush(at(1, 1));
     // The history of the machine has the same object as the cache.
     expect(state.readRevision(2, 0)).toBe(record);
     expect(record.value.buffer.byteLength).toBe(keptBytes);
-    expect(equalBytes(record.value, new Uint8Array(LONG_VALUE).fill(7))).toBe(true);
+    expect(equalBytes(record.value, new Uint8Array(LARGE_VALUE).fill(7))).toBe(true);
   });
 
   test("are not read if the caller needs only the head of the record", async () => {
@@ -399,7 +400,7 @@ describe(`long values (seed ${seed})`, () => {
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const short = payloadOf(3, 10);
     const expectHeads = (state: StateBackend): void => {
-      expect(payloadIn(state.readRevisionHead(2, 0))).toEqual(payloadOf(2, LONG_VALUE).subarray(0, HEAD_BYTES));
+      expect(payloadIn(state.readRevisionHead(2, 0))).toEqual(payloadOf(2, LARGE_VALUE).subarray(0, HEAD_BYTES));
       expect(payloadIn(state.readRevisionHead(3, 0))).toEqual(short);
       expect(state.readRevisionHead(4, 0)).toBeUndefined();
     };
@@ -427,7 +428,7 @@ describe(`long values (seed ${seed})`, () => {
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const first = await open(disk);
     await first.state.scan(() => {});
-    const payload = payloadOf(3, LONG_VALUE);
+    const payload = payloadOf(3, LARGE_VALUE);
     for (const [main, sub] of [
       [2, 0],
       [3, 0],
@@ -479,10 +480,10 @@ describe(`long values (seed ${seed})`, () => {
     for (let i = 0; i < 150; i++) {
       await life.turn(state);
       const used = [...life.flushed.get(life.index)!.values()].filter(
-        ({ length }) => length >= HEAD_BYTES + LONG_VALUE,
+        ({ length }) => length >= HEAD_BYTES + LARGE_VALUE,
       );
       const bytes = used.reduce((sum, { length }) => sum + length - HEAD_BYTES, 0);
-      expect(values.living).toBe(bytes);
+      expect(values.liveBytes).toBe(bytes);
       // A flush collects one segment, and adds a few values of up to 20 KiB.
       expect(values.bytes).toBeLessThan(2 * bytes + 4 * SEGMENT + (60 << 10));
     }
@@ -510,11 +511,11 @@ describe(`long values (seed ${seed})`, () => {
         const old = keys.get(key);
         if (old !== undefined) state.dropRevision(old, 0, RECORD_BYTES);
         keys.set(key, ++main);
-        state.writeRevision(main, 0, recordOf(new Uint8Array(HEAD_BYTES + LONG_VALUE)));
-        given += LONG_VALUE;
+        state.writeRevision(main, 0, recordOf(new Uint8Array(HEAD_BYTES + LARGE_VALUE)));
+        given += LARGE_VALUE;
       }
       await state.flush(at(index, 1));
-      expect(values.bytes).toBeLessThan(2 * values.living + 2 * SEGMENT);
+      expect(values.bytes).toBeLessThan(2 * values.liveBytes + 2 * SEGMENT);
     }
     const written = put.mock.calls.reduce((sum, [value]) => sum + value.length, 0);
     expect(written / given).toBeLessThan(1.3);
@@ -537,10 +538,10 @@ describe(`long values (seed ${seed})`, () => {
     do await state.flush(at(21, 1));
     while (state.wantsFlush && ++flushes < 100);
     expect(flushes).toBeLessThan(20);
-    expect(values.bytes).toBeLessThan(300 * LONG_VALUE);
+    expect(values.bytes).toBeLessThan(300 * LARGE_VALUE);
     await snapshot.close();
     await state.sweep();
-    expect(values.bytes).toBeLessThan(2 * values.living + 2 * SEGMENT);
+    expect(values.bytes).toBeLessThan(2 * values.liveBytes + 2 * SEGMENT);
     await state.close();
     await values.close();
   });
@@ -548,7 +549,7 @@ describe(`long values (seed ${seed})`, () => {
   test("let other work run while they move, however many blocks lie between them", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
-    const values = await Values.open({ disk, checksum, segmentBytes: 256 << 10 }, []);
+    const values = await ValueLog.open({ disk, checksum, segmentBytes: 256 << 10 }, []);
     let inTurn = 0;
     let most = 0;
     const openDatabase = disk.openDatabase.bind(disk);
@@ -561,8 +562,8 @@ describe(`long values (seed ${seed})`, () => {
       };
       database.writer = () => {
         const made = writer.call(database);
-        const { turn } = made;
-        made.turn = () => {
+        const { yieldToEventLoop: turn } = made;
+        made.yieldToEventLoop = () => {
           inTurn = 0;
           return turn();
         };
@@ -654,13 +655,13 @@ describe(`long values (seed ${seed})`, () => {
 
   test("are the only reason to search a full segment of the log", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
-    const values = await Values.open({ disk, checksum, segmentBytes: SEGMENT }, []);
-    for (const name of [1, 2]) values.began(name, await disk.openDatabase(`wal/${name}`, { create: true }));
+    const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
+    for (const name of [1, 2]) values.onCreated(name, await disk.openDatabase(`wal/${name}`, { create: true }));
     const openLog = vi.spyOn(disk, "openLog");
-    values.logged(payloadOf(1, LONG_VALUE), 2, 1, 0);
-    expect(await values.filled(1, SEGMENT)).toBe(true);
+    values.onEntryWritten(payloadOf(1, LARGE_VALUE), 2, 1, 0);
+    expect(await values.onFull(1, SEGMENT)).toBe(true);
     expect(openLog).not.toHaveBeenCalled();
-    expect(await values.filled(2, SEGMENT)).toBe(true);
+    expect(await values.onFull(2, SEGMENT)).toBe(true);
     expect(openLog).toHaveBeenCalledOnce();
     await values.close();
   });
@@ -677,8 +678,8 @@ describe(`long values (seed ${seed})`, () => {
     const openLog = vi.spyOn(disk, "openLog");
     const failed = new StoreError("DISK_FAILED", { details: { reason: "failed" } });
     openLog.mockResolvedValueOnce(undefined).mockRejectedValueOnce(failed);
-    await expect(Values.open(options, [])).rejects.toBe(failed);
-    await (await Values.open(options, [])).close();
+    await expect(ValueLog.open(options, [])).rejects.toBe(failed);
+    await (await ValueLog.open(options, [])).close();
   });
 
   test("one that is damaged is refused by name, at the start and by its reader", async () => {
@@ -690,15 +691,15 @@ describe(`long values (seed ${seed})`, () => {
     await first.values.close();
     const { state } = await open(disk);
     await state.scan(() => {});
-    expect(disk.flip("values")).toBeDefined();
+    expect(disk.flipBit("values")).toBeDefined();
     await expect(state.scan(() => {})).rejects.toMatchObject({ code: "STATE_CORRUPT" });
   });
 
   test.skipIf(process.platform !== "linux")("leave no file of a removed segment open", async () => {
     const root = temporaryDir();
     const options = { disk: new NodeDisk(root), checksum, segmentBytes: SEGMENT };
-    const first = await Values.open(options, []);
-    const value = payloadOf(1, LONG_VALUE);
+    const first = await ValueLog.open(options, []);
+    const value = payloadOf(1, LARGE_VALUE);
     await first.begin();
     const place = first.put(value, checksum(value));
     await first.write();
@@ -708,9 +709,9 @@ describe(`long values (seed ${seed})`, () => {
       const files = await Promise.all(names.map((name) => readlink(`/proc/self/fd/${name}`).catch(() => "")));
       return files.filter((file) => file.startsWith(root));
     };
-    const values = await Values.open(options, []);
-    values.forget();
-    values.hold(place, 1);
+    const values = await ValueLog.open(options, []);
+    values.resetLiveCounts();
+    values.retain(place, 1);
     expect(values.read(place)).toEqual(value);
     expect(await openFds()).toHaveLength(1);
     values.drop(place);
@@ -718,17 +719,17 @@ describe(`long values (seed ${seed})`, () => {
     expect(await openFds()).toEqual([]);
     // The log hands over a segment after somebody has read from it.
     const database = await options.disk.openDatabase("wal/1", { create: true });
-    values.began(1, database);
+    values.onCreated(1, database);
     await database.batch([{ kind: "put", key: recordKey(1), value }], { sync: true });
-    values.logged(value, 1, 1, 0);
+    values.onEntryWritten(value, 1, 1, 0);
     const logged = { ...values.find(value)!, crc: checksum(value) };
-    values.hold(logged, 2);
+    values.retain(logged, 2);
     // LevelDB has this log open too.
     const logs = async (): Promise<string[]> => (await openFds()).filter((file) => file.endsWith(".log"));
     while ((await logs()).length < 2) expect(values.read(logged)).toEqual(value);
-    expect(await values.filled(1, value.length)).toBe(true);
+    expect(await values.onFull(1, value.length)).toBe(true);
     await database.close();
-    expect(values.released(1, undefined)).toBe(false);
+    expect(values.onReleased(1, undefined)).toBe(false);
     values.drop(logged);
     await values.sweep();
     expect(await openFds()).toEqual([]);
@@ -738,16 +739,16 @@ describe(`long values (seed ${seed})`, () => {
   test("one that cannot be read now, as with too many open files, is not called damaged", async () => {
     const root = temporaryDir();
     const options = { disk: new NodeDisk(root), checksum, segmentBytes: SEGMENT };
-    const first = await Values.open(options, []);
-    const value = payloadOf(1, LONG_VALUE);
+    const first = await ValueLog.open(options, []);
+    const value = payloadOf(1, LARGE_VALUE);
     await first.begin();
     const place = first.put(value, checksum(value));
     await first.write();
     await first.close();
-    const second = await Values.open(options, []);
+    const second = await ValueLog.open(options, []);
     expect(second.read(place)).toEqual(value);
     await second.close();
-    const again = await Values.open(options, []);
+    const again = await ValueLog.open(options, []);
     const directory = join(root, "values", String(place.segment));
     const log = join(directory, (await readdir(directory)).find((name) => name.endsWith(".log"))!);
     await rm(log);
@@ -755,7 +756,7 @@ describe(`long values (seed ${seed})`, () => {
     await symlink(log, log);
     const failed = { code: "DISK_FAILED", details: expect.objectContaining({ reason: "failed" }) };
     expect(() => again.read(place)).toThrow(expect.objectContaining(failed));
-    await expect(Values.open(options, [])).rejects.toMatchObject(failed);
+    await expect(ValueLog.open(options, [])).rejects.toMatchObject(failed);
     await again.close();
   });
 });

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { Arrivals } from "../../../src/transport/dedup-window.ts";
+import { DedupWindow } from "../../../src/transport/dedup-window.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
@@ -9,7 +9,7 @@ describe("Arrivals", () => {
   test(`within the window it says what a set of all numbers would say (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: 1, max: 200 }), { maxLength: 400 }), (numbers) => {
-        const arrivals = new Arrivals();
+        const arrivals = new DedupWindow();
         const seen = new Set<number>();
         for (const number of numbers) {
           expect(arrivals.isFirst(number)).toBe(!seen.has(number));
@@ -23,7 +23,7 @@ describe("Arrivals", () => {
   test(`however far numbers jump, none is taken twice (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5_000 }), { maxLength: 300 }), (numbers) => {
-        const arrivals = new Arrivals();
+        const arrivals = new DedupWindow();
         const taken = numbers.filter((number) => arrivals.isFirst(number));
         expect(new Set(taken).size).toBe(taken.length);
         expect(taken).not.toContain(0);
@@ -33,7 +33,7 @@ describe("Arrivals", () => {
   });
 
   test("later than the window counts as lost; within it, as late", () => {
-    const arrivals = new Arrivals();
+    const arrivals = new DedupWindow();
     expect(arrivals.isFirst(Number.MAX_SAFE_INTEGER - 1)).toBe(true);
     expect(arrivals.isFirst(Number.MAX_SAFE_INTEGER - 1_024)).toBe(true);
     expect(arrivals.isFirst(Number.MAX_SAFE_INTEGER - 1_026)).toBe(false);
@@ -42,7 +42,7 @@ describe("Arrivals", () => {
   });
 
   test("numbers in order cost no memory, and a jump a bounded one", () => {
-    const arrivals = new Arrivals();
+    const arrivals = new DedupWindow();
     const jumps = Array.from({ length: 1_000 }, (_, i) => (i + 1) * 1_000_000);
     for (const number of jumps) expect(arrivals.isFirst(number)).toBe(true);
     const last = jumps.at(-1)!;

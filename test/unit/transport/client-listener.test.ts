@@ -88,7 +88,7 @@ describe("the greeting", () => {
 
   test("comes once the cluster has begun, since its id is not known before", async () => {
     const begun = deferred<void>();
-    const rig = await Rig.open({ begun: begun.promise });
+    const rig = await Rig.open({ bootstrapped: begun.promise });
     const raw = await rig.raw();
     raw.send(hello());
     await rig.world.runFor(900);
@@ -99,7 +99,7 @@ describe("the greeting", () => {
   });
 
   test("does not come if the cluster does not begin: the client hears why before it gives up", async () => {
-    const rig = await Rig.open({ begun: new Promise(() => {}) });
+    const rig = await Rig.open({ bootstrapped: new Promise(() => {}) });
     const { error, afterMs } = await rig.failure(rig.channel({ timeoutMs: 2_000 }));
     expect(error).toMatchObject({
       code: "UNAVAILABLE",
@@ -301,7 +301,7 @@ describe("the handler", () => {
   test("what needs no wait is answered without the handler, all of a frame in one", async () => {
     const answers = [GOT, undefined, new StoreError("EMPTY_KEY"), GOT];
     const rig = await Rig.open({
-      answerNow: () => {
+      handleNow: () => {
         const next = answers.shift();
         if (next instanceof StoreError) throw next;
         return next;
@@ -386,7 +386,7 @@ describe("bounds", () => {
     const large = answer({ kind: "range", revision: revision(5), kvs, more: false, count: 1 });
     let handled = 0;
     const rig = await Rig.open({
-      refuseBacklogBytes: 50_000,
+      rejectBacklogBytes: 50_000,
       maxBacklogBytes: 100_000,
       handle: async () => {
         handled += 1;
@@ -427,7 +427,7 @@ describe("bounds", () => {
       answer,
     );
     const written = answer({ kind: "put", revision: revision(6), prevKv: kvs[0] });
-    const rig = await Rig.open({ refuseBacklogBytes: 50_000, maxBacklogBytes: 100_000 });
+    const rig = await Rig.open({ rejectBacklogBytes: 50_000, maxBacklogBytes: 100_000 });
     const raw = await greeted(rig);
     raw.send(...Array.from({ length: 50 }, (_, i) => call(i)));
     await rig.until(() => rig.held.length === 50);

@@ -27,7 +27,7 @@ interface Side {
 
 type Changes = Partial<HandshakeOptions>;
 
-/** A dials B. Each side's options may be changed; what passes on the wire is noted, and may be changed on the way. */
+/** A dials B. Each side's options may be changed; what passes on the wire is seenMembers, and may be changed on the way. */
 class Meeting {
   readonly clock = new VirtualClock();
   readonly a: Side = { peers: [], failures: [], hellos: [] };

@@ -307,7 +307,7 @@ describe("streams of an HTTP/2 connection", () => {
   test("a quiet connection stays as long as its pings are answered within two hours", () => {
     const peer = new Peer();
     const beats = (count: number): void => {
-      for (let i = 0; i < count; i++) peer.connection.beat();
+      for (let i = 0; i < count; i++) peer.connection.tick();
     };
     for (let i = 0; i < 100; i++) {
       beats(30);
@@ -360,7 +360,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     };
     for (let second = 0; second < 3; second++) {
       cancel(9_000);
-      peer.connection.beat();
+      peer.connection.tick();
     }
     expect([peer.aborted, peer.connection.isOver]).toEqual([27_000, false]);
     cancel(10_001);
@@ -409,7 +409,7 @@ describe("hostile input to an HTTP/2 connection", () => {
       return sent();
     });
     expect(widened).toEqual([1, 1, 1, 1, 0, 0]);
-    peer.connection.beat();
+    peer.connection.tick();
     expect(sent()).toBe(2);
   });
 
@@ -421,7 +421,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     const deaf = new Peer();
     for (let i = 0; i < 10_001; i++) {
       deaf.send(frame(TYPE.ping, 0, 0, new Uint8Array(8)));
-      if (i % 1_000 === 0) deaf.connection.beat();
+      if (i % 1_000 === 0) deaf.connection.tick();
     }
     expect(deaf.ends()).toEqual([expect.stringMatching("reads nothing")]);
   });

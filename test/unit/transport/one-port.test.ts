@@ -3,7 +3,7 @@ import { request as httpRequest } from "node:http";
 import { type ClientHttp2Session, connect } from "node:http2";
 import { type Socket, connect as tcpConnect } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { type HttpExchange, sendAnswer, textAnswer } from "../../../src/transport/http-exchange.ts";
+import { type HttpExchange, sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import type { Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 
@@ -14,7 +14,7 @@ async function listen(options: Partial<ListenOptions> = {}): Promise<{ listener:
     allowedOrigins: ["https://console.example"],
     onConnection: () => {},
     onRequest: (exchange) => {
-      exchange.onEnd = () => sendAnswer(exchange, textAnswer(200, `HTTP/${exchange.request.version}`));
+      exchange.onEnd = () => sendResponse(exchange, textResponse(200, `HTTP/${exchange.request.version}`));
     },
     ...options,
   });
@@ -104,7 +104,7 @@ describe("one port", () => {
     const asked: HttpExchange[] = [];
     const onRequest = (exchange: HttpExchange): void => {
       asked.push(exchange);
-      sendAnswer(exchange, textAnswer(200, "here"));
+      sendResponse(exchange, textResponse(200, "here"));
     };
     const { port } = await listen({ onRequest, isOurHost: (host) => host === "db.example" });
     const read = (host: string): Promise<string> =>
@@ -121,7 +121,7 @@ describe("one port", () => {
         exchange.onAbort = () => {
           aborted += 1;
         };
-        if (exchange.request.path === "/last") sendAnswer(exchange, textAnswer(200, "here"));
+        if (exchange.request.path === "/last") sendResponse(exchange, textResponse(200, "here"));
       },
     });
     const client = session(port);
@@ -151,7 +151,7 @@ describe("one port", () => {
           });
     const exchange = await asked;
     const closed = listener.close();
-    sendAnswer(exchange, textAnswer(200, "in time"));
+    sendResponse(exchange, textResponse(200, "in time"));
     expect(await answer).toBe("200 in time");
     await closed;
   });
@@ -166,7 +166,7 @@ describe("one port", () => {
   });
 
   test("who comes over HTTP/2 when there is no room is told so", async () => {
-    const { port } = await listen({ sparesDescriptors: Number.MAX_SAFE_INTEGER });
+    const { port } = await listen({ reservedFds: Number.MAX_SAFE_INTEGER });
     const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     expect(answer).toContain("TOO_MANY_CONNECTIONS: no room for another connection");
   });

@@ -574,7 +574,7 @@ describe("PeerMesh: connections that end", () => {
   test("connections that fall silent soon after they begin are counted, until one lasts", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
-    const silences = (): number => two.mesh.traffic[0]!.silences;
+    const silences = (): number => two.mesh.traffic[0]!.stalls;
     for (let times = 1; times <= 3; times++) {
       // As if a large message had got lost, and all others waited behind it.
       town.world.network.cut("m1", "m2");

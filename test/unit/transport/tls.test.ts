@@ -9,7 +9,7 @@ import { createServer, type Socket, connect as tcpConnect } from "node:net";
 import { type TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../../src/platform/log.ts";
-import { sendAnswer, textAnswer } from "../../../src/transport/http-exchange.ts";
+import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { CiphertextStream } from "../../../src/transport/node/ciphertext.ts";
@@ -70,7 +70,7 @@ async function serve(
     allowedOrigins: [],
     onConnection: (connection) => connections.push(connection),
     onRequest: (exchange) => {
-      exchange.onEnd = () => sendAnswer(exchange, textAnswer(200, `HTTP/${exchange.request.version}`));
+      exchange.onEnd = () => sendResponse(exchange, textResponse(200, `HTTP/${exchange.request.version}`));
     },
     ...options,
   });
@@ -272,7 +272,7 @@ describe("handshakes that do not end", () => {
   });
 
   test("give up their place to others, who may try again", async () => {
-    const { listener, port } = await serve(certs.member, { sparesDescriptors: Number.MAX_SAFE_INTEGER });
+    const { listener, port } = await serve(certs.member, { reservedFds: Number.MAX_SAFE_INTEGER });
     for (let i = 0; i < 16; i++) {
       await new Promise<void>((resolve) => void begin(port, () => resolve()));
     }

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { NO_LEASE, revision, term } from "../../../src/base/ids.ts";
-import type { ServedWatch, WatchOutlet, WatchReceiver, WatchStreamOptions } from "../../../src/protocol/channel.ts";
+import type { ServedWatch, WatchReceiver, WatchSender, WatchStreamOptions } from "../../../src/protocol/channel.ts";
 import { decodeError, encodeClientHello, encodeWatchRequest } from "../../../src/protocol/codec.ts";
 import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
@@ -12,13 +12,13 @@ import { NO_NEWS } from "../../support/service.ts";
 
 /** A stream as the server got it. */
 class Served {
-  readonly outlet: WatchOutlet;
+  readonly outlet: WatchSender;
   readonly options: WatchStreamOptions;
   readonly requests: Parameters<ServedWatch["request"]>[0][] = [];
   resumed = 0;
   closed = 0;
 
-  constructor(outlet: WatchOutlet, options: WatchStreamOptions) {
+  constructor(outlet: WatchSender, options: WatchStreamOptions) {
     this.outlet = outlet;
     this.options = options;
   }
@@ -306,7 +306,7 @@ describe("a client that breaks the rules", () => {
     ...[FROM_CLIENT.watch, 0, 0, 0, number, 0],
     ...[0, 0, window >> 8, window & 0xff],
   ];
-  const ask = (number: number): number[] => [FROM_CLIENT.ask, 0, 0, 0, number, ...encodeWatchRequest(create)];
+  const ask = (number: number): number[] => [FROM_CLIENT.watchRequest, 0, 0, 0, number, ...encodeWatchRequest(create)];
 
   test.each([
     ["a number twice", [stream(1), stream(1)], "a call number that is in use"],
@@ -315,7 +315,7 @@ describe("a client that breaks the rules", () => {
     ["a watch cut short", [stream(1).slice(0, 9)], "a malformed watch"],
     ["a credit cut short", [[FROM_CLIENT.credit, 0, 0, 0, 1, 0]], "a malformed credit"],
     ["credit for what was never sent", [stream(1), [FROM_CLIENT.credit, 0, 0, 0, 1, 0, 0, 0, 1]], "than were sent"],
-    ["a request cut short", [[FROM_CLIENT.ask, 0, 0]], "a malformed watch request"],
+    ["a request cut short", [[FROM_CLIENT.watchRequest, 0, 0]], "a malformed watch request"],
   ])("is closed: %s", async (_, messages, reason) => {
     const { rig, served } = await open();
     const raw = await greeted(rig);
@@ -328,7 +328,7 @@ describe("a client that breaks the rules", () => {
   test("a request that cannot be read ends its stream alone", async () => {
     const { rig, served } = await open();
     const raw = await greeted(rig);
-    raw.send(stream(1), stream(2), [FROM_CLIENT.ask, 0, 0, 0, 1, 0xc1]);
+    raw.send(stream(1), stream(2), [FROM_CLIENT.watchRequest, 0, 0, 0, 1, 0xc1]);
     await rig.quiet();
     expect(raw.closed).toBeUndefined();
     expect(raw.messages.map((message) => [message[0], message[4]])).toEqual([[FROM_SERVER.error, 1]]);

@@ -3,7 +3,7 @@ import { createServer, type Socket, connect as tcpConnect } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { WebSocket } from "ws";
 import { StoreError } from "../../../src/base/errors.ts";
-import { type HttpAnswer, serveReads } from "../../../src/transport/http-exchange.ts";
+import { type HttpResponse, serveReads } from "../../../src/transport/http-exchange.ts";
 import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { failure } from "../../support/failure.ts";
@@ -90,7 +90,7 @@ function get(
   });
 }
 
-const HEALTHY: HttpAnswer = { status: 200, contentType: "application/json", body: '{"health":"true"} ✓' };
+const HEALTHY: HttpResponse = { status: 200, contentType: "application/json", body: '{"health":"true"} ✓' };
 
 describe("the door of a WebSocketNetwork", () => {
   test("a secure address needs a certificate", async () => {

@@ -33,7 +33,7 @@ interface LeaseCheckOptions {
 /** Checks that no lease ends early, that keys end with their lease, and that no lease is left behind. */
 export function checkLeases(lives: readonly LeaseLife[], options: LeaseCheckOptions = {}): Verdict {
   for (const life of lives) {
-    const fault = faultOf(life, options.mostLateMs, options.fastestClock ?? 1);
+    const fault = validate(life, options.mostLateMs, options.fastestClock ?? 1);
     if (fault !== undefined) return violation(`lease ${life.id} of ${life.key}: ${fault}`, story(life));
   }
   return OK;
@@ -56,7 +56,7 @@ function story(life: LeaseLife): readonly string[] {
     .map(([at, what]) => `${at === Infinity ? "at some time" : `${at.toFixed(1)} ms`}: ${what}`);
 }
 
-function faultOf(life: LeaseLife, mostLateMs: number | undefined, fastestClock: number): string | undefined {
+function validate(life: LeaseLife, mostLateMs: number | undefined, fastestClock: number): string | undefined {
   // If the leader's clock runs fast, the lease may end this much earlier.
   const deadline = Math.max(...life.renewals.map(({ sentAt, ttlMs }) => sentAt + ttlMs / fastestClock));
   let endedAt: number | undefined;

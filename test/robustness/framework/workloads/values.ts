@@ -2,7 +2,7 @@
  * The values that a workload writes. In the history, each value is a short text. In the store, an eighth of the values
  * are much longer, because members keep long values only in their logs (docs/internals/decisions/0026).
  */
-import { decodeUtf8, encodeUtf8, equalBytes, get32, LONG_VALUE, put32 } from "../../../../src/base/bytes.ts";
+import { decodeUtf8, encodeUtf8, equalBytes, get32, LARGE_VALUE, put32 } from "../../../../src/base/bytes.ts";
 import { crc32 } from "../../../../src/base/crc32.ts";
 import { prng } from "../../../../src/base/prng.ts";
 
@@ -22,8 +22,8 @@ for (let at = 0; at < NOISE.length; at += 4) put32(NOISE, at, noise() * 2 ** 32)
 export function toValue(text: string, longest: number = LONGEST_VALUE): Uint8Array {
   const bytes = encodeUtf8(text);
   const random = prng(crc32(bytes));
-  const isLong = text !== "" && longest >= LONG_VALUE && random() < LONG_SHARE;
-  return isLong ? lengthened(bytes, Math.floor(LONG_VALUE * (longest / LONG_VALUE) ** random())) : bytes;
+  const isLong = text !== "" && longest >= LARGE_VALUE && random() < LONG_SHARE;
+  return isLong ? lengthened(bytes, Math.floor(LARGE_VALUE * (longest / LARGE_VALUE) ** random())) : bytes;
 }
 
 /** Returns the text of a value. For a damaged value, returns a text that nobody wrote. */

@@ -154,7 +154,10 @@ async function checkLeftovers(scene: Scene): Promise<void> {
   for (const prefix of ["lock/", "once/", "services/"]) {
     scene.require((await operator.get(prefix, { prefix: true })).count === 0, `a key below ${prefix} is left`);
   }
-  const watchers = [...cluster.servers.values()].reduce((sum, server) => sum + server.measured().watches.watchers, 0);
+  const watchers = [...cluster.servers.values()].reduce(
+    (sum, server) => sum + server.metricSources().watches.watchers,
+    0,
+  );
   // One is the operator's.
   scene.require(watchers === 1, "a watch is left");
   scene.require(scene.listeners === 0, "a listener is left on a signal");

@@ -5,7 +5,7 @@ import { Client } from "../../../../src/client/client.ts";
 import { op } from "../../../../src/client/txn.ts";
 import type { WatchEvent } from "../../../../src/client/watch.ts";
 import type { WaitOptions } from "../../../../src/concurrency/call-context.ts";
-import { type Clock, sleep, steady, type Timer } from "../../../../src/platform/clock.ts";
+import { type Clock, fixedRateTimer, sleep, type Timer } from "../../../../src/platform/clock.ts";
 import { silent } from "../../../../src/platform/log.ts";
 import { MAX_FRAME_BYTES, SimulatedCluster } from "../../../../src/testing/cluster.ts";
 import type { SimulatedWorld } from "../../../../src/testing/world.ts";
@@ -28,7 +28,7 @@ class CountingClock implements Clock {
   now = (): number => this.#clock.now();
   wallNow = (): number => this.#clock.wallNow();
   defer = (callback: () => void): void => this.#clock.defer(callback);
-  every = (ms: number, callback: () => void): Timer => steady(this, ms, callback);
+  every = (ms: number, callback: () => void): Timer => fixedRateTimer(this, ms, callback);
 
   after(ms: number, callback: () => void): Timer {
     const timer = this.#clock.after(ms, () => {
