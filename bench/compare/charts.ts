@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { type Chart, type Point, svg } from "../support/svg-chart.ts";
 import { type Sample, summary } from "./comparison.ts";
 
-export const PUT_CHART = "bench-put.svg";
-export const GROWTH_CHART = "bench-growth.svg";
+const PUT_CHART = "bench-put.svg";
+const GROWTH_CHART = "bench-growth.svg";
 
 /** Those for which this run has figures. */
 export function writeCharts(dir: string, samples: readonly Sample[]): void {

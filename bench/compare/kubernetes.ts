@@ -8,7 +8,7 @@ import type { Question } from "./comparison.ts";
 /** The last one counts for `SERVING`: by then, V8 has compiled what it compiles. */
 const TURNS = 4;
 const TURN_SECONDS = 5;
-export const YOUNG = "members that have just started";
+const YOUNG = "members that have just started";
 export const SERVING = "members that have served";
 
 export const kubernetes: Question = {

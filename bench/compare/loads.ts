@@ -57,7 +57,7 @@ function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
 export const LAST_WATCHER = "put until the last watcher knows";
 const named = (of: string, load: (sizes: Sizes) => Load): Case => ({ of, load });
 
-export const LOADS: readonly LoadQuestion[] = [
+const LOADS: readonly LoadQuestion[] = [
   {
     name: "put",
     title: "put, 256 B",

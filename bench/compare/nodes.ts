@@ -7,7 +7,7 @@ import { LOAD_COLUMNS, oneRound, roundSeconds, warmUp } from "./loads.ts";
 const LOAD = { kind: "put", clients: 100 } as const;
 const START_SECONDS = 5;
 
-export const nodesCase = (nodes: number): string => `${nodes} nodes`;
+const nodesCase = (nodes: number): string => `${nodes} nodes`;
 
 export const nodes: Question = {
   name: "nodes",

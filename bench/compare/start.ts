@@ -8,9 +8,9 @@ const START_SECONDS = 2;
 const STARTS = 5;
 /** Linux counts the time of ended processes in hundredths of a second. */
 const COMMANDS = 3;
-export const NEW_MEMBER = "a member without data";
-export const RESTART = "a member, again";
-export const COMMAND = "the command `get`";
+const NEW_MEMBER = "a member without data";
+const RESTART = "a member, again";
+const COMMAND = "the command `get`";
 
 export const start: Question = {
   name: "start",

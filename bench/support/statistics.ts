@@ -1,9 +1,4 @@
-/** Medians, quantiles and spreads. */
-
-export function quantile(samples: readonly number[], q: number): number {
-  const sorted = Float64Array.from(samples).sort();
-  return sorted[Math.min(sorted.length - 1, Math.max(0, Math.round(q * sorted.length) - 1))] ?? Number.NaN;
-}
+/** Medians and spreads. */
 
 /** Of an even number, the mean of the two in the middle. */
 export function median(samples: readonly number[]): number {

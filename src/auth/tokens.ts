@@ -9,7 +9,7 @@ import { encodeUtf8, toHex } from "../base/bytes.ts";
 import type { ClusterId } from "../base/ids.ts";
 
 /** HMAC-SHA-256. */
-export type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array;
+type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array;
 
 export interface TokenClaims {
   /** User numbers and password numbers are never reused. */

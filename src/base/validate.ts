@@ -64,7 +64,6 @@ export const textOrBytes: Schema<string | Uint8Array> = schema(
   "text or bytes",
   (value) => typeof value === "string" || isBytes(value),
 );
-export const bytes: Schema<Uint8Array> = schema("bytes", isBytes);
 export const signal: Schema<AbortSignal> = schema(
   "an AbortSignal",
   (value) => isObject(value) && typeof value.aborted === "boolean" && typeof value.addEventListener === "function",
@@ -180,7 +179,7 @@ function describe(value: unknown): string {
 }
 
 /** The name that the caller probably meant. */
-export function nearest(given: string, known: readonly string[]): string | undefined {
+function nearest(given: string, known: readonly string[]): string | undefined {
   const plain = (name: string): string => name.toLowerCase().replace(/[^a-z0-9]/g, "");
   const wanted = plain(given);
   let best: string | undefined;

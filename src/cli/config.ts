@@ -146,9 +146,9 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
 
 /** The file in the cluster's directory from which its members read their settings. */
 export const RUN_CONFIG = "cluster.config.json";
-export const DEFAULT_DIR = "quorate-data";
+const DEFAULT_DIR = "quorate-data";
 export const DEFAULT_BASE_PORT = 7400;
-export const DEFAULT_NODES = 3;
+const DEFAULT_NODES = 3;
 
 /** The settings after merging. All paths are absolute. */
 export interface ResolvedCluster {

@@ -19,14 +19,14 @@ import type { CallLimits } from "./globals.ts";
  * "lease": the key is attached to a lease in only one cluster. A mirror does not copy leased keys, so a key that is
  * missing for this reason is also "lease".
  */
-export type Difference = "missing" | "extra" | "value" | "lease";
+type Difference = "missing" | "extra" | "value" | "lease";
 
-export interface KeyDifference {
+interface KeyDifference {
   readonly key: Uint8Array;
   readonly difference: Difference;
 }
 
-export interface KeyCounts {
+interface KeyCounts {
   readonly keys: number;
   /** Keys that are attached to a lease. */
   readonly leased: number;

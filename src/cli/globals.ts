@@ -66,7 +66,7 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
 }
 
 /** Parses a boolean flag. With `false`, a flag can override a `true` from the configuration file. */
-export function parseBoolean(text: string): boolean {
+function parseBoolean(text: string): boolean {
   if (text === "true" || text === "1") return true;
   if (text === "false" || text === "0") return false;
   throw new InvalidArgumentError("Write true or false.");

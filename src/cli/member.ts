@@ -28,7 +28,7 @@ export interface MemberUp extends MemberDetails {
 }
 
 /** The lines of `server --json`: "waiting" while there is no quorum, then "ready". */
-export type MemberEvent = StartProgress & MemberDetails;
+type MemberEvent = StartProgress & MemberDetails;
 
 /** A waiting member needs a quorum of the members in `majorityOf`. */
 type StartProgress =

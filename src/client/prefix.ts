@@ -13,7 +13,7 @@ import type { WireEvent } from "../protocol/watch.ts";
 import { bytesOf } from "./kv.ts";
 
 /** An empty key stays empty, so that the server rejects it. */
-export function prefixedKey(prefix: Uint8Array, key: Uint8Array): Uint8Array {
+function prefixedKey(prefix: Uint8Array, key: Uint8Array): Uint8Array {
   return key.length === 0 ? key : concatBytes([prefix, key]);
 }
 
@@ -57,7 +57,7 @@ export function prefixed<S extends { readonly key: Uint8Array; readonly rangeEnd
   return rangeEnd === undefined ? moved : { ...moved, rangeEnd: prefixedRangeEnd(prefix, rangeEnd) };
 }
 
-export function strippedKeyValue(prefix: Uint8Array, kv: KeyValue): KeyValue {
+function strippedKeyValue(prefix: Uint8Array, kv: KeyValue): KeyValue {
   return { ...kv, key: kv.key.slice(prefix.length) };
 }
 

@@ -43,7 +43,7 @@ export interface Op<R = unknown> {
 }
 
 /** The types of the results of a list of operations, in the same order. */
-export type ResultsOf<Ops extends readonly Op[]> = {
+type ResultsOf<Ops extends readonly Op[]> = {
   readonly [I in keyof Ops]: Ops[I] extends Op<infer R> ? R : never;
 };
 

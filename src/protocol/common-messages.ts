@@ -48,7 +48,7 @@ export const COMPARE_TARGET: Numbers<Compare["target"]> = { version: 0, create: 
 export const ALARM_ACTION: Numbers<AlarmRequest["action"]> = { get: 0, activate: 1, deactivate: 2 };
 export const ALARM_TYPE: Numbers<AlarmType> = { nospace: 1, corrupt: 2 };
 const LEASE_ORDER: Numbers<LeaseOrder> = { id: 0, expiry: 1 };
-export const PERMISSION_TYPE: Numbers<PermissionType> = { read: 0, write: 1, readwrite: 2 };
+const PERMISSION_TYPE: Numbers<PermissionType> = { read: 0, write: 1, readwrite: 2 };
 
 export const sortOrder: Field<SortOrder> = oneOf(SORT_ORDER, "sort order", "INVALID_SORT_OPTION");
 export const sortTarget: Field<SortTarget> = oneOf(SORT_TARGET, "sort target", "INVALID_SORT_OPTION");

@@ -60,7 +60,7 @@ import type { OpResult, Result } from "./responses.ts";
  * - `store`: The client retries with the same sequence number, and the cluster deduplicates the write.
  * - `cluster`: The client does not retry. The caller gets an error with the outcome "unknown".
  */
-export type ChangedData = "nothing" | "store" | "cluster";
+type ChangedData = "nothing" | "store" | "cluster";
 
 /** One value for all requests of the kind, or a function that decides for each request. */
 type Rule<Q, T> = T | { of(request: Q): T };

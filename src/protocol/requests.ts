@@ -145,7 +145,7 @@ export interface Requests extends QueueRequests, AuthRequests {
 }
 
 /** Locks and elections. */
-export interface QueueRequests {
+interface QueueRequests {
   /**
    * etcd's lock service: joins the queue `<name>/` under the lease, and responds once the caller is first in the queue.
    */
@@ -168,7 +168,7 @@ export interface QueueRequests {
 }
 
 /** Users, roles and authentication. */
-export interface AuthRequests {
+interface AuthRequests {
   authEnable: object;
   authDisable: object;
   authStatus: object;

@@ -4,7 +4,7 @@ import type { Permission } from "./permission.ts";
 import type { AlarmType, AuthRequest, LeaderKey, OfKind, Request } from "./requests.ts";
 
 /** The fields of each result. */
-export interface Results {
+interface Results {
   range: {
     revision: Revision;
     kvs: readonly KeyValue[];

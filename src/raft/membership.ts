@@ -15,7 +15,7 @@ import type { MemberId } from "../base/ids.ts";
 import { compareIds } from "../base/ids.ts";
 import type { ConfChange, ConfState } from "./membership-types.ts";
 
-export type ConfProblem = "joint" | "notJoint" | "noVoters" | "emptyConfiguration";
+type ConfProblem = "joint" | "notJoint" | "noVoters" | "emptyConfiguration";
 
 export type ConfResult =
   | { readonly ok: true; readonly conf: ConfState }

@@ -76,12 +76,12 @@ export interface ForwardPropose {
   readonly proposals: readonly { readonly ref: number; readonly kind: EntryKind; readonly data: Uint8Array }[];
 }
 /** These proposals were rejected: they are in no log and will never be applied. */
-export interface ProposeRejected {
+interface ProposeRejected {
   readonly kind: "proposeRefused";
   readonly refs: readonly number[];
   readonly reason: DropReason;
 }
-export interface ForwardRead {
+interface ForwardRead {
   readonly kind: "forwardRead";
   readonly ref: number;
 }

@@ -46,7 +46,7 @@ import { becomeFollower } from "./roles.ts";
 import { CoreState } from "./state.ts";
 import { transferLeader } from "./transfer.ts";
 
-export interface PeerStatus {
+interface PeerStatus {
   readonly id: MemberId;
   readonly match: LogIndex;
   readonly next: LogIndex;

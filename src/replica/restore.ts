@@ -33,7 +33,7 @@ import type { Bootstrap } from "./options.ts";
  * revisions. The new cluster must not reuse these for other data. So the bump is larger than anything a cluster writes
  * between two backups.
  */
-export const BUMP_REVISION = 1_000_000_000;
+const BUMP_REVISION = 1_000_000_000;
 /** The maximum bump. It leaves enough safe integers for the revisions of the new cluster. */
 const BUMP_MAX = 2 ** 52;
 

@@ -51,7 +51,7 @@ export type UsersRecord =
 
 const SUBSPACE = { settings: 0, user: 1, role: 2 } as const;
 
-export const SETTINGS_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.users, SUBSPACE.settings);
+const SETTINGS_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.users, SUBSPACE.settings);
 
 export function namedKey(kind: "user" | "role", name: string): Uint8Array {
   return concatBytes([Uint8Array.of(KEY_SPACE.users, SUBSPACE[kind]), encodeUtf8(name)]);
@@ -116,13 +116,13 @@ export function decodeUsersRecord(key: Uint8Array, bytes: Uint8Array): UsersReco
   });
 }
 
-export function writePermission(writer: ByteWriter, { type, key, rangeEnd }: Permission): void {
+function writePermission(writer: ByteWriter, { type, key, rangeEnd }: Permission): void {
   writer.choice(TYPES, type);
   writer.bytes(key);
   writer.bytes(rangeEnd ?? EMPTY);
 }
 
-export function readPermission(reader: ByteReader): Permission {
+function readPermission(reader: ByteReader): Permission {
   const type = reader.choice(TYPES, "permission");
   const key = reader.bytes().slice();
   const rangeEnd = reader.bytes().slice();

@@ -24,7 +24,6 @@ import {
 } from "./wal-segments.ts";
 import { Tail } from "./wal-tail.ts";
 
-export type { Recovered } from "./wal.ts";
 export type { MemberIdentity } from "./wal-record.ts";
 
 const WAL = "wal";

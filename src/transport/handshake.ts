@@ -39,7 +39,7 @@ import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts"
 import type { Random } from "../platform/random.ts";
 import type { Connection } from "./network.ts";
 
-export const HANDSHAKE_VERSION = 1;
+const HANDSHAKE_VERSION = 1;
 /** The largest frame of a handshake. */
 export const HANDSHAKE_BYTES_MAX: number = 64 << 10;
 /** The maximum frame size before the other side is authenticated. The frame with its proof also has its hello. */

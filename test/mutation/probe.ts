@@ -38,7 +38,7 @@ const SHRUNK_STEPS_MAX = 6;
 /** Verdicts of a simulation that say little by themselves: another one that was broken too is named before them. */
 const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
 
-export async function runProbe(probe: Probe): Promise<HealthIssue> {
+async function runProbe(probe: Probe): Promise<HealthIssue> {
   if (probe.kind === "core") {
     const first = probe.first ?? 1;
     for (let seed = first; seed < first + probe.seeds; seed++) {

@@ -26,8 +26,6 @@ export function answer<R extends Result>(result: R): Response<R> {
 
 export const PUT_ANSWER = answer({ kind: "put", revision: revision(5) });
 
-export type Handle = (request: Request, call: CallOptions) => Promise<Response>;
-
 /** A request that waits for its answer, in the order of arrival. */
 export interface Held {
   readonly request: Request;

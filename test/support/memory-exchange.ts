@@ -38,7 +38,7 @@ export async function requestIn(
 
 const json = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value));
 
-export class MemoryExchange implements HttpExchange {
+class MemoryExchange implements HttpExchange {
   readonly request: HttpRequest;
   readonly account: MemoryAccount = unlimitedAccount();
   readonly #connection: Connection;

@@ -150,7 +150,7 @@ export function percentDecoded(text: string): string {
 }
 
 /** The longest delay of a timer: 24 days. */
-export const MAX_TIMER_MS: number = 2 ** 31 - 1;
+const MAX_TIMER_MS: number = 2 ** 31 - 1;
 const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 /** A client usually cancels its own call at the timeout. If it does not, the member fails the call this much later. */
 const GRACE_MS = 100;

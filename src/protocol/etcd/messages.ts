@@ -52,7 +52,7 @@ function writeHeader(to: ProtobufWriter, { clusterId, memberId, revision, raftTe
   if (raftTerm !== 0) to.uint32(tagOf(4, VARINT)).int64(raftTerm);
 }
 
-export const HEADER: MessageLayout<ResponseHeader> = new MessageLayout<ResponseHeader>(
+const HEADER: MessageLayout<ResponseHeader> = new MessageLayout<ResponseHeader>(
   entriesOf(RESPONSE_HEADER),
   undefined,
   writeHeader,
@@ -77,7 +77,7 @@ const MEMBER_ADD_RESULT = new MessageLayout<Omit<ResultOfKind<"members">, "peerC
 );
 
 /** Fields that only etcd's status has. */
-export interface EtcdStatus extends StatusResult {
+interface EtcdStatus extends StatusResult {
   /** The version of the storage format. */
   readonly storageVersion: string;
   readonly downgradeInfo: { readonly enabled: boolean; readonly targetVersion: string };

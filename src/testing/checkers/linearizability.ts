@@ -344,7 +344,7 @@ export function isSerializable(operation: Operation): boolean {
 }
 
 /** Whether an acknowledged operation wrote anything. */
-export function changed(operation: Known): boolean {
+function changed(operation: Known): boolean {
   const { request, result } = operation;
   if (result.kind === "put") return true;
   if (result.kind === "delete") return result.deleted > 0;

@@ -54,7 +54,7 @@ export interface WatchMessage {
 /** A step of a program: a call, something asked of the program's watch stream, or a look at what it has told. */
 export type Step = CallRequest | WatchStep | LookStep;
 
-export interface WatchStep {
+interface WatchStep {
   readonly kind: "watch";
   readonly request: WatchRequest;
   /** Whether every watcher of the stream, of which there are some, has seen everything: so etcd answers a progress request. */

@@ -20,7 +20,7 @@ import { SimulatedWorld } from "../../../src/testing/world.ts";
 import type { ClientChannel } from "../../../src/transport/client-channel.ts";
 import { failure } from "../../support/failure.ts";
 
-export const CLUSTER = clusterId(0xc1n);
+const CLUSTER = clusterId(0xc1n);
 
 export function answered(result: Result, member = 1): Response {
   return {

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { Connection, Listener, ListenOptions, Network } from "../../../src/transport/network.ts";
 import { failure } from "../../support/failure.ts";
 
-export interface TestNetwork {
+interface TestNetwork {
   /** The same network as two processes see it. */
   readonly listening: Network;
   readonly dialling: Network;

@@ -35,9 +35,9 @@ export type Answer =
   | { readonly kind: "hashKv"; revision: number; hash: number; compactRevision: number; hashRevision: number }
   | { readonly error: string };
 
-export class ModelError extends Error {}
+class ModelError extends Error {}
 
-export const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
+const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 const bytes = (string: string): Buffer => Buffer.from(string, "latin1");
 const compareTexts = (a: string, b: string): number => Buffer.compare(bytes(a), bytes(b));
 

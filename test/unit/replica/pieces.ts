@@ -25,7 +25,7 @@ import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { decodeFrame, encodeFrame } from "../../../src/transport/frame.ts";
 import { envelopeOf } from "../../support/state.ts";
 
-export const SELF = memberId(0xa1n);
+const SELF = memberId(0xa1n);
 export const OTHER = memberId(0xa2n);
 const THIRD = memberId(0xa3n);
 

@@ -144,7 +144,7 @@ export class KvWorkload extends Workload {
   }
 }
 
-export function toRequest(request: HistoryRequest, valueBytes?: number): RequestOp {
+function toRequest(request: HistoryRequest, valueBytes?: number): RequestOp {
   const toOps = (ops: readonly HistoryOp[]): readonly RequestOp[] => ops.map((op) => toOp(op, valueBytes));
   if (request.kind !== "txn") return toOp(request, valueBytes);
   return {

@@ -28,7 +28,7 @@ export function checkProperty(name: PropertyName): Promise<fc.RunDetails<[readon
   });
 }
 
-export async function runProgram(steps: readonly Step[], seed: number): Promise<void> {
+async function runProgram(steps: readonly Step[], seed: number): Promise<void> {
   const scene = await Scene.open(seed);
   const { world, cluster, machines, operator, violations } = scene;
   const settle = async (what: string, promise: Promise<unknown>): Promise<void> => {
