@@ -135,7 +135,7 @@ export class Server implements Service {
       maxMessageBytes: options.maxRequestBytes + REQUEST_OVERHEAD,
     };
     const retention = parseRetention(options.autoCompactionMode, options.autoCompactionRetention);
-    const leases = new LeaseExpirer(deps);
+    const leases = (this.#leases = new LeaseExpirer(deps));
     const quota = new QuotaEnforcer(deps);
     const snapshots = new SnapshotSessions(deps);
     this.#listeners = new Listeners(this, deps);
@@ -154,7 +154,6 @@ export class Server implements Service {
       listeners: this.#listeners.etcd.meter,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
     });
-    this.#leases = leases;
 
     // The observers get each event in this order, and also stop in this order.
     this.#observers = [

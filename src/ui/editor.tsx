@@ -198,18 +198,18 @@ function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
 interface SyntaxErrorLineProps {
   readonly text: string;
   readonly at: number;
-  readonly wants: string;
+  readonly expected: string;
   readonly show: () => void;
 }
 
 /** The line with the syntax error. */
-function SyntaxErrorLine({ text, at, wants, show }: SyntaxErrorLineProps) {
+function SyntaxErrorLine({ text, at, expected, show }: SyntaxErrorLineProps) {
   const start = text.lastIndexOf("\n", at - 1) + 1;
   const line = text.slice(0, at).split("\n").length;
   const [letter = "", ...rest] = text.slice(at, at + 20).split("\n", 1)[0]!;
   return (
     <p class="mistake" role="status">
-      This is no JSON. Line {line} needs {wants} here:{" "}
+      This is no JSON. Line {line} needs {expected} here:{" "}
       <button type="button" class="link mono" onClick={show}>
         {text.slice(Math.max(start, at - 30), at)}
         <mark>{letter.trim() || "⏎"}</mark>
