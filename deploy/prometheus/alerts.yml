@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has no leader: nobody can write"
-          action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone
+          action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#recover-from-quorum-loss
 
       - alert: QuorateDiffers
         expr: quorate_state_hash_mismatch > 0

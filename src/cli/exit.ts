@@ -85,7 +85,7 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
   // A member that was added but never started has no name, only an address.
   if (name.includes("://"))
     return "start the new member as `quorate member add` has said. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
-  return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/operations/deployment.md#the-majority-is-gone`;
+  return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/operations/deployment.md#recover-from-quorum-loss`;
 }
 
 /** The error's message, with hints added to etcd's authentication errors, which do not say what to do. */
@@ -94,7 +94,7 @@ export function textOf(error: unknown): string {
     .replace(USER_EMPTY, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
     .replace(
       /ID or password$/,
-      "$& (nobody knows the one of root? docs/operations/authentication.md#the-password-of-root-is-lost)",
+      "$& (nobody knows the one of root? docs/operations/authentication.md#reset-a-lost-root-password)",
     );
 }
 

@@ -121,7 +121,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
     limit: 0,
     text: "{cluster} has no leader: nobody can write",
     action:
-      "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#the-majority-is-gone",
+      "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#recover-from-quorum-loss",
     find: ({ all, responding: answering }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);

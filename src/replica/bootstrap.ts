@@ -153,7 +153,7 @@ export function joinState({
  */
 export const DIVERGED_MARKER = "other-data";
 const KEEP_DIR_HINT =
-  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#old-copies says how to go on";
+  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#stale-data-directories says how to go on";
 
 export function divergedError(): StoreError {
   return mismatch(`has other data than most members. ${KEEP_DIR_HINT}. Until then, the member does not start`);

@@ -81,6 +81,6 @@ function secondCluster(name: string, peer: MemberId): StoreError {
     `quorate: this member is alone, but member ${formatId(peer)} expects a member of its own cluster at this address. ` +
     "This member stops, because it may be a second cluster that has lost the data of the first. " +
     `If so, run \`quorate member replace ${name}\` on the first cluster, and join it with an empty directory. ` +
-    "Otherwise stop the other member, or correct its addresses (docs/operations/troubleshooting.md#a-second-cluster)";
+    "Otherwise stop the other member, or correct its addresses (docs/operations/troubleshooting.md#split-brain)";
   return new StoreError("CLUSTER_MISMATCH", { message, details: { peer: formatId(peer) } });
 }

@@ -52,7 +52,7 @@ test("without a majority, calls and commands say which members must run", async 
     expect(stderr).toContain(MISSING);
     expect(stderr).toContain("quorate server --name n1");
     // The machines may be gone for good.
-    expect(stderr).toContain("docs/operations/deployment.md#the-majority-is-gone");
+    expect(stderr).toContain("docs/operations/deployment.md#recover-from-quorum-loss");
   }
   expect((await quorate(["endpoint", "status", ...limits])).stderr).toContain(MISSING);
   // These commands wait for the majority, and say so.

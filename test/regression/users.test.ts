@@ -375,5 +375,5 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 test("who has lost the password of root hears of the way back", async () => {
   const { node } = await member();
   const { stderr } = await quorate(["get", "a", "--user", "root:forgotten", "--endpoints", node.clientUrl!]);
-  expect(stderr).toContain("docs/operations/authentication.md#the-password-of-root-is-lost");
+  expect(stderr).toContain("docs/operations/authentication.md#reset-a-lost-root-password");
 });

@@ -12,6 +12,26 @@ const PAGES = [
     .filter((name) => name.endsWith(".md") && !name.startsWith("internals/spec/"))
     .map((name) => `docs/${name}`),
 ];
+const SOURCES = ["src", "deploy", "examples"]
+  .flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }))
+  .filter((entry) => entry.isFile())
+  .map((entry) => join(entry.parentPath, entry.name));
+
+/** The anchors of a page's headings, as GitHub makes them. */
+const headingsOf = (page: string): string[] => {
+  const text = read(page).replaceAll(/^```[\s\S]*?^```/gm, "");
+  const names = [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading]) =>
+    heading!
+      .toLowerCase()
+      .replaceAll(/[^\w\- ]/g, "")
+      .replaceAll(" ", "-"),
+  );
+  // A repeated heading gets a number.
+  return names.map((name, i) => {
+    const before = names.slice(0, i).filter((other) => other === name).length;
+    return before === 0 ? name : `${name}-${before}`;
+  });
+};
 
 describe("documents", () => {
   test("docs/reference/errors.md has exactly the codes, statuses and messages of ERRORS, in their order", () => {
@@ -53,26 +73,22 @@ describe("documents", () => {
     }
   });
 
-  test("every link to a section leads to a heading", () => {
-    const headingsOf = (page: string): string[] => {
-      const text = read(page).replaceAll(/^```[\s\S]*?^```/gm, "");
-      const names = [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading]) =>
-        heading!
-          .toLowerCase()
-          .replaceAll(/[^\w\- ]/g, "")
-          .replaceAll(" ", "-"),
-      );
-      // A repeated heading gets a number.
-      return names.map((name, i) => {
-        const before = names.slice(0, i).filter((other) => other === name).length;
-        return before === 0 ? name : `${name}-${before}`;
-      });
-    };
+  test("every link to a section, and every page that code or a message names, resolves", () => {
     for (const page of PAGES) {
       for (const [, path, heading] of read(page).matchAll(/\]\(([^):#]*\.md|)#([^)]+)\)/g)) {
         const target = path === "" ? page : join(dirname(page), path!);
         expect(headingsOf(target), `${page}: ${path}#${heading}`).toContain(heading);
       }
+    }
+    const decisions = readdirSync("docs/internals/decisions").map((name) => name.slice(0, 4));
+    for (const file of SOURCES) {
+      const text = read(file);
+      for (const [link, page, heading] of text.matchAll(/\b(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)) {
+        expect(existsSync(page!), `${file}: ${link}`).toBe(true);
+        if (heading !== undefined) expect(headingsOf(page!), `${file}: ${link}`).toContain(heading);
+      }
+      for (const [link, number] of text.matchAll(/\bdocs\/internals\/decisions\/(\d+)/g))
+        expect(decisions, `${file}: ${link}`).toContain(number);
     }
   });
 

@@ -181,7 +181,7 @@ function read(page: string): Map<string, Step[]> {
 const EVENTS: Readonly<Record<string, () => Promise<unknown>>> = {
   // The timer has saved others before.
   "Renew the certificates": () => type("n1", "touch /var/lib/quorate/backups/20200101-0000.snap"),
-  "A machine is lost": () => lose("n3"),
+  "Replace a failed machine": () => lose("n3"),
 };
 
 /** Whether each member shows its new certificate. */
