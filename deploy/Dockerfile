@@ -24,4 +24,4 @@ EXPOSE 7400 7401
 HEALTHCHECK --interval=15s --timeout=10s --start-period=30s CMD ["quorate", "endpoint", "health", "--live"]
 # The member itself is the first process: it gets the signal of `docker stop`, hands its leadership over and closes.
 ENTRYPOINT ["quorate"]
-CMD ["server", "--dir", "/data", "--listen-client-url", "ws://127.0.0.1:7400"]
+CMD ["server", "--dir", "/data", "--listen-client-urls", "ws://127.0.0.1:7400"]

@@ -12,8 +12,8 @@ x-member: &member
 x-settings: &settings
   QUORATE_DIR: /data
   QUORATE_INITIAL_CLUSTER: n1=https://n1:7401,n2=https://n2:7401,n3=https://n3:7401
-  QUORATE_LISTEN_CLIENT_URL: https://0.0.0.0:7400
-  QUORATE_LISTEN_PEER_URL: https://0.0.0.0:7401
+  QUORATE_LISTEN_CLIENT_URLS: https://0.0.0.0:7400
+  QUORATE_LISTEN_PEER_URLS: https://0.0.0.0:7401
   # For the health check, and for `docker compose exec n1 quorate get greeting`.
   QUORATE_ENDPOINTS: https://127.0.0.1:7400
   QUORATE_CACERT: /certs/client/ca.crt
@@ -34,7 +34,7 @@ services:
     command: [server, --name, n1]
     environment:
       <<: *settings
-      QUORATE_ADVERTISE_CLIENT_URL: https://n1:7400
+      QUORATE_ADVERTISE_CLIENT_URLS: https://n1:7400
       QUORATE_CERT_FILE: /certs/n1/member.crt
       QUORATE_KEY_FILE: /certs/n1/member.key
       QUORATE_TRUSTED_CA_FILE: /certs/n1/ca.crt
@@ -46,7 +46,7 @@ services:
     command: [server, --name, n2]
     environment:
       <<: *settings
-      QUORATE_ADVERTISE_CLIENT_URL: https://n2:7400
+      QUORATE_ADVERTISE_CLIENT_URLS: https://n2:7400
       QUORATE_CERT_FILE: /certs/n2/member.crt
       QUORATE_KEY_FILE: /certs/n2/member.key
       QUORATE_TRUSTED_CA_FILE: /certs/n2/ca.crt
@@ -58,7 +58,7 @@ services:
     command: [server, --name, n3]
     environment:
       <<: *settings
-      QUORATE_ADVERTISE_CLIENT_URL: https://n3:7400
+      QUORATE_ADVERTISE_CLIENT_URLS: https://n3:7400
       QUORATE_CERT_FILE: /certs/n3/member.crt
       QUORATE_KEY_FILE: /certs/n3/member.key
       QUORATE_TRUSTED_CA_FILE: /certs/n3/ca.crt

@@ -1,4 +1,4 @@
-/** `npm run docs:page`: takes the pictures in docs/operations/web-ui from the member's web page, with a cluster of three and invented data. */
+/** `npm run docs:screenshots`: takes the pictures in docs/operations/web-ui from the member's web page, with a cluster of three and invented data. */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";

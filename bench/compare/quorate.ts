@@ -8,6 +8,7 @@ import { connect } from "../../src/node/connect.ts";
 import type { ClientTls } from "../../src/node/tls.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { clientTls, memberTls } from "../../test/support/certificate-paths.ts";
+import { flagsFor } from "../../test/support/older-flags.ts";
 import type { Scratch } from "../support/scratch.ts";
 import {
   accepted,
@@ -72,6 +73,9 @@ async function start(
 ): Promise<Cluster> {
   const main = mainOf(root);
   const { engineOptions, memberEnvironment } = await launcherOf(root);
+  const translate = flagsFor(main);
+  // A load of a few seconds writes more data than applications keep.
+  const server = [process.execPath, ...engineOptions(nodes), main, "server", "--quota-backend-bytes", "-1"];
   const base = await freeBlock(2 * nodes);
   const dir = join(scratch.dir, name);
   const config = join(scratch.dir, `${name}.json`);
@@ -80,8 +84,6 @@ async function start(
   const ports = Array.from({ length: nodes }, (_, i) => base + 2 * i);
   const description = {
     dir,
-    // Loads of seconds write more than people keep.
-    quotaBackendBytes: -1,
     ...(certs === undefined ? {} : { tls: memberTls(certs) }),
     members: ports.map((port, i) => ({
       name: `n${i + 1}`,
@@ -97,7 +99,7 @@ async function start(
       isReady: () => (tls === undefined ? isHealthy(`http://127.0.0.1:${port}`) : answers(`127.0.0.1:${port}`, tls)),
       logFile: logFile(scratch, `${name}-${own}`),
       env: memberEnvironment?.(cleanEnvironment()),
-      command: [process.execPath, ...engineOptions(nodes), main, "server", "--name", own, "--config", config],
+      command: translate([...server, "--name", own, "--config", config]),
     });
   });
   await startAll(members);
@@ -122,20 +124,13 @@ async function start(
       await member.stop("SIGKILL");
       rmSync(join(dir, member.name), { recursive: true, force: true });
       await accepted(() => client.members.add([`ws://127.0.0.1:${port + 1}`]));
-      member.start([
-        ...[
-          process.execPath,
-          ...engineOptions(nodes),
-          main,
-          "server",
-          "--name",
-          member.name,
-          "--dir",
-          join(dir, member.name),
-        ],
-        ...["--join", others.join(","), "--quota-bytes", "-1"],
-        ...["--listen-client-url", `ws://127.0.0.1:${port}`, "--listen-peer-url", `ws://127.0.0.1:${port + 1}`],
-      ]);
+      member.start(
+        translate([
+          ...server,
+          ...["--name", member.name, "--dir", join(dir, member.name), "--join", others.join(",")],
+          ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
+        ]),
+      );
     },
   };
 }

@@ -77,9 +77,9 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: QUORATE_INITIAL_CLUSTER
               value: quorate-0=https://quorate-0.quorate-peers:7401,quorate-1=https://quorate-1.quorate-peers:7401,quorate-2=https://quorate-2.quorate-peers:7401
-            - { name: QUORATE_LISTEN_CLIENT_URL, value: "https://0.0.0.0:7400" }
-            - { name: QUORATE_LISTEN_PEER_URL, value: "https://0.0.0.0:7401" }
-            - { name: QUORATE_ADVERTISE_CLIENT_URL, value: "https://$(POD_NAME).quorate-peers:7400" }
+            - { name: QUORATE_LISTEN_CLIENT_URLS, value: "https://0.0.0.0:7400" }
+            - { name: QUORATE_LISTEN_PEER_URLS, value: "https://0.0.0.0:7401" }
+            - { name: QUORATE_ADVERTISE_CLIENT_URLS, value: "https://$(POD_NAME).quorate-peers:7400" }
             - { name: QUORATE_CERT_FILE, value: /certs/member.crt }
             - { name: QUORATE_KEY_FILE, value: /certs/member.key }
             - { name: QUORATE_TRUSTED_CA_FILE, value: /certs/ca.crt }

@@ -31,7 +31,7 @@ groups:
           summary: "{{ $labels.job }} has no leader: nobody can write"
           action: Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#recover-from-quorum-loss
 
-      - alert: QuorateDiffers
+      - alert: QuorateStateHashMismatch
         expr: quorate_state_hash_mismatch > 0
         labels: { severity: critical }
         annotations:
@@ -52,7 +52,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "one write in a hundred takes more than 100 ms at {{ $labels.instance }}"
-          action: Compare the time of log writes (QuorateSlowDisk) and the processor time of the members.
+          action: Compare the time of log writes (QuorateHighFsyncDurations) and the processor time of the members.
 
       - alert: QuorateLeaseRenewalsFail
         expr: |
@@ -65,7 +65,7 @@ groups:
           summary: "more than one lease renewal in a thousand fails in {{ $labels.job }}"
           action: Clients lose locks and sessions. Look at the leader, and for clients that renew too late.
 
-      - alert: QuorateSlowDisk
+      - alert: QuorateHighFsyncDurations
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }
@@ -73,7 +73,7 @@ groups:
           summary: "log writes take more than 100 ms at {{ $labels.instance }}"
           action: Give the member a faster disk, or one that it shares with nobody.
 
-      - alert: QuorateSpace
+      - alert: QuorateDatabaseQuotaLowSpace
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
             or etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0
@@ -90,14 +90,14 @@ groups:
           summary: "a committed write has waited more than 5 s to be applied at {{ $labels.instance }}, so other requests wait too"
           action: Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.
 
-      - alert: QuorateKeyMemory
-        expr: quorate_keys_memory_bytes / (quorate_keys_memory_quota_bytes > 0) > 0.8
+      - alert: QuorateIndexMemoryHigh
+        expr: quorate_index_memory_bytes / (quorate_index_memory_quota_bytes > 0) > 0.8
         labels: { severity: critical }
         annotations:
           summary: "the names and revisions of keys take more than 80 % of the memory that they may take at {{ $labels.instance }}"
           action: Delete keys and compact, or give the member more memory. At the limit it refuses writes.
 
-      - alert: QuorateBusyLoop
+      - alert: QuorateEventLoopLag
         expr: quorate_event_loop_delay_p99_seconds > 0.1
         for: 5m
         labels: { severity: warning }
@@ -105,7 +105,7 @@ groups:
           summary: "the event loop of {{ $labels.instance }} is late by more than 100 ms"
           action: Give the member a processor of its own. If it runs within your program, move long work to a worker thread.
 
-      - alert: QuorateDescriptors
+      - alert: QuorateFileDescriptorsLow
         expr: process_open_fds{job=~".*quorate.*"} / process_max_fds > 0.8
         for: 5m
         labels: { severity: warning }
@@ -122,7 +122,7 @@ groups:
           summary: "{{ $labels.instance }} is more than 5,000 revisions behind"
           action: Look at its disk, its processor time and its network.
 
-      - alert: QuorateCertificateEnds
+      - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
@@ -146,7 +146,7 @@ groups:
           summary: "less than 1 GB is left on the disk of {{ $labels.instance }}"
           action: Remove other files, or move the member to a larger disk. Without space the member stops.
 
-      - alert: QuorateClock
+      - alert: QuorateClockSkew
         expr: |
           max by (job) (quorate_clock_seconds - timestamp(quorate_clock_seconds))
             - min by (job) (quorate_clock_seconds - timestamp(quorate_clock_seconds)) > 1

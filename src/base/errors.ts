@@ -129,16 +129,16 @@ export const ERRORS = {
   },
   SNAPSHOT_CORRUPT: { status: "DATA_LOSS", message: "quorate: the snapshot cannot be used" },
   DATA_DIR_NOT_EMPTY: { status: "FAILED_PRECONDITION", message: "quorate: the data directory is not empty" },
-  CLIENT_EXPIRED: { status: "NOT_FOUND", message: "quorate: the client's registration has expired" },
-  SEQUENCE_SETTLED: {
+  CLIENT_SESSION_EXPIRED: { status: "NOT_FOUND", message: "quorate: the client's registration has expired" },
+  DUPLICATE_SEQUENCE: {
     status: "FAILED_PRECONDITION",
     message: "quorate: the client has acknowledged this operation before",
   },
-  TOO_MANY_OPEN_WRITES: {
+  TOO_MANY_INFLIGHT_WRITES: {
     status: "RESOURCE_EXHAUSTED",
     message: "quorate: too many writes since the client's lowest unacknowledged one",
   },
-  RESULT_NOT_KEPT: {
+  RESULT_EVICTED: {
     status: "RESOURCE_EXHAUSTED",
     message: "quorate: the write was applied, but its result was not kept for a repeated request",
   },

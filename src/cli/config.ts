@@ -95,7 +95,7 @@ export interface ClusterConfig extends ClusterSettings {
 export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pipe(
   v.strictObject({
     $schema: v.optional(v.pipe(text, v.description("Where editors find this schema."))),
-    token: nonEmptyString(
+    clusterToken: nonEmptyString(
       'The cluster token. The ids of the cluster and of its members are computed from it, so each cluster needs its own. Default: "quorate-cluster".',
     ),
     dir: nonEmptyString('Data directory; each member takes a folder in it. Default: "quorate-data".'),
@@ -152,7 +152,7 @@ const DEFAULT_NODES = 3;
 
 /** The settings after merging. All paths are absolute. */
 export interface ResolvedCluster {
-  readonly token: string;
+  readonly clusterToken: string;
   readonly dir: string;
   readonly members: readonly (MemberConfig & { readonly dir: string })[];
   readonly secretFile: string | undefined;
@@ -284,7 +284,23 @@ export function readClusterConfig(file: string): ClusterConfig {
   } catch (error) {
     return throwBadConfig(basename(file), `not valid JSON: ${(error as Error).message.split("\n")[0]}`);
   }
-  return parseClusterConfig(json, basename(file));
+  return parseClusterConfig(basename(file) === RUN_CONFIG ? upgradeRunConfig(json) : json, basename(file));
+}
+
+/** The fields that builds before 0.1.0 wrote under another name. */
+const RENAMED_FIELDS: ReadonlyMap<string, keyof ClusterConfig> = new Map([
+  ["token", "clusterToken"],
+  ["heartbeatMs", "heartbeatIntervalMs"],
+  ["quotaBytes", "quotaBackendBytes"],
+]);
+
+/**
+ * The file that `writeRunConfig` wrote is part of the data directory, so it must stay readable. It always has an
+ * absolute `dir` and a `logLevel`. Other input is returned unchanged.
+ */
+function upgradeRunConfig(json: unknown): unknown {
+  if (!v.is(v.object({ dir: v.pipe(v.string(), v.check(isAbsolute)), logLevel: v.string() }), json)) return json;
+  return Object.fromEntries(Object.entries(json).map(([name, value]) => [RENAMED_FIELDS.get(name) ?? name, value]));
 }
 
 /** Member i (from 1) listens for clients on port base + 2(i-1), and for peers on the next one. */
@@ -345,7 +361,7 @@ export function resolveCluster(overrides: ClusterOverrides, file: ClusterConfig 
   checkAutoCompaction(options, where);
 
   return {
-    token: overrides.token ?? file?.token ?? DEFAULT_CLUSTER_TOKEN,
+    clusterToken: overrides.clusterToken ?? file?.clusterToken ?? DEFAULT_CLUSTER_TOKEN,
     dir,
     members,
     secretFile: fromFlag(overrides.secretFile) ?? fromFile(file?.secretFile),

@@ -69,7 +69,7 @@ const HINTS: Partial<Record<string, string>> = {
   UNAVAILABLE:
     "start it again in the folder where it ran, because its data is there, or name other members with --endpoints; `quorate cluster` starts a new cluster",
   ADDRESS_IN_USE:
-    "stop the program that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-url URL`; 0 takes free ones)",
+    "stop the program that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 takes free ones)",
   NO_SPACE:
     "delete keys, then forget their history: `quorate compaction REVISION`; writes are allowed again once a tenth of the quota is free",
   PEER_URL_EXISTS:

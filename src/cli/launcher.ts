@@ -145,7 +145,7 @@ async function resolveLayout(options: LaunchOptions, file: ClusterConfig | undef
   const { dir } = resolveCluster({ ...options, basePort: DEFAULT_BASE_PORT }, file);
   const earlier = previousRun(dir);
   const tls = options.makeCertificates ? certificatesIn(dir) : options.tls;
-  const token = options.token ?? file?.token ?? earlier?.token;
+  const clusterToken = options.clusterToken ?? file?.clusterToken ?? earlier?.clusterToken;
   const listed = file ?? (options.nodes === undefined ? earlier : undefined);
   const names = memberNames(listed, options.nodes);
   let { basePort } = options;
@@ -161,10 +161,10 @@ async function resolveLayout(options: LaunchOptions, file: ClusterConfig | undef
   const cluster =
     file === undefined
       ? resolveCluster(
-          { ...options, token, tls, dir, basePort: basePort ?? DEFAULT_BASE_PORT },
+          { ...options, clusterToken, tls, dir, basePort: basePort ?? DEFAULT_BASE_PORT },
           namesOnly(names, earlier?.tls),
         )
-      : resolveCluster({ ...options, token, tls, basePort }, file);
+      : resolveCluster({ ...options, clusterToken, tls, basePort }, file);
   requireSameCluster(cluster, earlier, options.nodes);
   return cluster;
 }
@@ -226,11 +226,11 @@ function requireSameCluster(cluster: ResolvedCluster, earlier: ClusterConfig | u
   const names = earlier.members.map(({ name }) => name);
   const shared = cluster.members.filter(({ name }) => names.includes(name)).length;
   const isAsMany = nodes === undefined || nodes === names.length;
-  if (cluster.token === earlier.token && shared > 0 && isAsMany) return;
+  if (cluster.clusterToken === earlier.clusterToken && shared > 0 && isAsMany) return;
   const describe = (token: string, members: readonly { readonly name: string }[]) =>
     `${members.map((member) => member.name).join(", ")} (token ${token})`;
-  const was = describe(earlier.token ?? "", earlier.members);
-  const now = describe(cluster.token, cluster.members);
+  const was = describe(earlier.clusterToken ?? "", earlier.members);
+  const now = describe(cluster.clusterToken, cluster.members);
   throw new StoreError("DATA_DIR_MISMATCH", {
     message: `quorate: ${cluster.dir} holds the cluster of ${was}, not of ${now}: ${isAsMany ? "give another --dir" : `leave out --nodes, or give another --dir. To add members, add them to ${cluster.dir}/cluster.config.json`}`,
   });

@@ -1,13 +1,13 @@
 /**
  * The settings that flags, environment variables and `cluster.config.json` have in common: `heartbeatIntervalMs` in the file is
- * `--heartbeat-ms` and QUORATE_HEARTBEAT_MS.
+ * `--heartbeat-interval` and QUORATE_HEARTBEAT_INTERVAL.
  */
 import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../node/tls.ts";
 import { UI_MODES, type UiMode } from "../protocol/request-table.ts";
 import type { StaticMember } from "../replica/options.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/background/compactor.ts";
-import { commaList, type QuorateCommand, wholeNumber } from "./globals.ts";
+import { commaList, parseDuration, type QuorateCommand, wholeNumber } from "./globals.ts";
 
 export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
@@ -44,7 +44,7 @@ export const TLS_FLAGS = {
 
 /** The server applies the defaults for settings that are missing here. */
 export interface ClusterSettings extends Readonly<Partial<Record<keyof typeof NUMERIC_SETTINGS, number | undefined>>> {
-  readonly token?: string | undefined;
+  readonly clusterToken?: string | undefined;
   readonly dir?: string | undefined;
   readonly secretFile?: string | undefined;
   readonly jwtKeyFile?: string | undefined;
@@ -67,6 +67,37 @@ export interface ClusterOverrides extends ClusterSettings {
   readonly basePort?: number | undefined;
 }
 
+interface Flag {
+  readonly flag: string;
+  readonly value: string;
+  readonly description?: string;
+  /** Converts to the unit of the setting. */
+  readonly parse?: (text: string) => number;
+}
+
+/** The numeric settings whose flags have etcd's name and etcd's unit. */
+const ETCD_FLAGS: Readonly<Record<string, Flag>> = {
+  heartbeatIntervalMs: { flag: "heartbeat-interval", value: "<ms>" },
+  electionTimeoutMs: { flag: "election-timeout", value: "<ms>" },
+  authTokenTtlMs: {
+    flag: "auth-token-ttl",
+    value: "<seconds>",
+    description: "seconds for which an auth token is valid (until the password changes)",
+    parse: (text) => wholeNumber(1, Math.floor(Number.MAX_SAFE_INTEGER / 1_000))(text) * 1_000,
+  },
+  watchProgressIntervalMs: {
+    flag: "watch-progress-notify-interval",
+    value: "<duration>",
+    description: "time between two progress notifications of a watch without events (10m)",
+    parse: (text) => {
+      const [ms, least] = [Math.round(parseDuration(text)), MINIMUMS.watchProgressIntervalMs!];
+      if (ms < least) throw new InvalidArgumentError(`Give a duration of at least ${least}ms.`);
+      return ms;
+    },
+  },
+};
+
+const camel = (flag: string): string => flag.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase());
 const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 /** Parses a member list as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
 export function parseMemberList(text: string): readonly StaticMember[] {
@@ -81,7 +112,11 @@ export function parseMemberList(text: string): readonly StaticMember[] {
 export function addSettings(command: QuorateCommand): QuorateCommand {
   command
     .setting("config", "<file>", "cluster.config.json to read; flags and environment override it")
-    .setting("token", "<text>", 'cluster token; the ids of cluster and members depend on it ("quorate-cluster")')
+    .setting(
+      "initial-cluster-token",
+      "<text>",
+      'cluster token; the ids of cluster and members depend on it ("quorate-cluster")',
+    )
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .setting("jwt-key-file", "<file>", "public keys (PEM) or secret, for JSON Web Tokens of users")
     .setting("jwt-audience", "<text>", "claim aud that JSON Web Tokens must have (not checked)")
@@ -97,7 +132,8 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
   for (const [name, what] of Object.entries(TLS_FILES)) command.setting(kebab(name), "<file>", what);
   for (const [name, what] of Object.entries(TLS_FLAGS)) command.switch(kebab(name), what);
   for (const [name, what] of Object.entries(NUMERIC_SETTINGS)) {
-    command.setting(kebab(name), "<n>", what, wholeNumber(MINIMUMS[name] ?? 1));
+    const { flag = kebab(name), value = "<n>", description = what, parse } = ETCD_FLAGS[name] ?? {};
+    command.setting(flag, value, description, parse ?? wholeNumber(MINIMUMS[name] ?? 1));
   }
   return command
     .choice(
@@ -116,6 +152,10 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
 /** Returns the flags in the shape of the configuration file. */
 export function settingsOf(options: Record<string, unknown>): ClusterOverrides {
   const tls = Object.fromEntries(Object.keys({ ...TLS_FILES, ...TLS_FLAGS }).map((name) => [name, options[name]]));
+  const renamed = Object.fromEntries(
+    Object.entries(ETCD_FLAGS).map(([name, { flag }]) => [name, options[camel(flag)]]),
+  );
+  const clusterToken = options.initialClusterToken as string | undefined;
   // `--dir` means something else in each command, so the command reads it itself.
-  return { ...options, dir: undefined, tls };
+  return { ...options, ...renamed, clusterToken, dir: undefined, tls };
 }

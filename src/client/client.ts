@@ -468,7 +468,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
             rejectedBy = undefined;
             step = "again";
           }
-          if (StoreError.is(error, "CLIENT_EXPIRED") && operation !== undefined)
+          if (StoreError.is(error, "CLIENT_SESSION_EXPIRED") && operation !== undefined)
             operation.registration.isExpired = true;
           if (step === "end") throw error;
           if (step === "anew") {

@@ -212,7 +212,7 @@ export abstract class Keys {
    * After `EMPTY_KEY`, `LEASE_NOT_FOUND`, `KEY_NOT_FOUND`, `VALUE_PROVIDED`, `LEASE_PROVIDED`, `REQUEST_TOO_LARGE`,
    * `NO_SPACE` or `TOO_MANY_REQUESTS`, nothing was written. If the call times out or the signal aborts before a
    * response arrives, the error is `TIMEOUT`, `LEADER_CHANGED`, `CONNECTION_LOST`, `CANCELLED` or another with the
-   * outcome "unknown". Read the key to see whether it was written. `RESULT_NOT_KEPT` has the outcome "applied": the key
+   * outcome "unknown". Read the key to see whether it was written. `RESULT_EVICTED` has the outcome "applied": the key
    * was written, but the result is lost.
    *
    * @example

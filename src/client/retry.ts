@@ -93,7 +93,7 @@ export function nextStep(
   wasUnknown: boolean,
 ): "again" | "anew" | "end" {
   if (!StoreError.is(error) || isFinal(error)) return "end";
-  if (error.code === "CLIENT_EXPIRED") return wasUnknown ? "end" : "anew";
+  if (error.code === "CLIENT_SESSION_EXPIRED") return wasUnknown ? "end" : "anew";
   return isRetryable(error, rejections, members) ? "again" : "end";
 }
 

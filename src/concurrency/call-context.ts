@@ -41,8 +41,8 @@ export function isRetryable(error: unknown, client: ClientView): boolean {
     case "DEADLINE_EXCEEDED":
     case "TOO_MANY_REQUESTS":
     // The outcome of the earlier attempt is lost, but the step is idempotent.
-    case "CLIENT_EXPIRED":
-    case "RESULT_NOT_KEPT":
+    case "CLIENT_SESSION_EXPIRED":
+    case "RESULT_EVICTED":
       return true;
     default:
       // An in-process client has no other member to fail over to, and a stopped embedded member does not come back.

@@ -9,34 +9,34 @@ import { isLoopback } from "../transport/address.ts";
 import type { MemberStats, Stats } from "./stats.ts";
 
 /** The Prometheus alert has this name with the prefix `Quorate`, such as `QuorateNoLeader`. */
-export type FindingId =
+export type HealthCheckId =
   | "ClusterDown"
   | "NoLeader"
-  | "Differs"
+  | "StateHashMismatch"
   | "ApplyStalled"
-  | "Space"
-  | "KeyMemory"
+  | "DatabaseQuotaLowSpace"
+  | "IndexMemoryHigh"
   | "DiskFull"
   | "MemberDown"
-  | "Unstarted"
+  | "MemberUnstarted"
   | "LeaderChanges"
-  | "SlowDisk"
+  | "HighFsyncDurations"
   | "SlowWrites"
-  | "BusyLoop"
+  | "EventLoopLag"
   | "MemberBehind"
   | "LeaseRenewalsFail"
-  | "Descriptors"
-  | "CertificateEnds"
+  | "FileDescriptorsLow"
+  | "CertificateExpiring"
   | "NoBackup"
-  | "Clock"
-  | "OneAddress"
-  | "Apart"
-  | "Silence"
+  | "ClockSkew"
+  | "DuplicateClientUrl"
+  | "PeerUnreachable"
+  | "PeerConnectionStalls"
   | "TwoVoters"
-  | "Releases";
+  | "VersionSkew";
 
 export interface HealthIssue {
-  readonly id: FindingId;
+  readonly id: HealthCheckId;
   /** "critical": the cluster rejects writes or soon will, or returns wrong data. */
   readonly severity: "critical" | "warning";
   /** The name of the affected member. Absent if the whole cluster is affected. */
@@ -108,7 +108,7 @@ function once(is: boolean, command: string, rest: Omit<Case, "command"> = {}): r
 }
 
 /** Ordered by severity, worst first. */
-export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
+export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   ClusterDown: {
     severity: "critical",
     limit: 0,
@@ -129,7 +129,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       return once(answering.length > 0 && (isLost || answering.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },
-  Differs: {
+  StateHashMismatch: {
     severity: "critical",
     limit: 0,
     text: "{member} has another state hash than the other members, so its data may differ",
@@ -154,7 +154,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       "Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.",
     find: each((now, limit) => now.applyLagMs > limit * 1_000, "quorate top", false),
   },
-  Space: {
+  DatabaseQuotaLowSpace: {
     severity: "critical",
     limit: 0.8,
     text: "{member} has used more than 80 % of its quota",
@@ -165,7 +165,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       false,
     ),
   },
-  KeyMemory: {
+  IndexMemoryHigh: {
     severity: "critical",
     limit: 0.8,
     text: "the names and revisions of keys take more than 80 % of the memory that they may take at {member}",
@@ -193,7 +193,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
         .filter(({ now, member }) => now === undefined && member.name !== "")
         .map((member) => ({ member, runOnMember: true, command: START })),
   },
-  Unstarted: {
+  MemberUnstarted: {
     severity: "warning",
     limit: 0,
     text: "{member} was added and has never run",
@@ -213,7 +213,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
     find: ({ responding: answering }, limit) =>
       once(Math.max(0, ...answering.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
   },
-  SlowDisk: {
+  HighFsyncDurations: {
     severity: "warning",
     limit: 0.1,
     text: "log writes take more than 100 ms at {member}",
@@ -226,10 +226,10 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
     severity: "warning",
     limit: 0.1,
     text: "one write in a hundred takes more than 100 ms at {member}",
-    action: "Compare the time of log writes (QuorateSlowDisk) and the processor time of the members.",
+    action: "Compare the time of log writes (QuorateHighFsyncDurations) and the processor time of the members.",
     find: each((now, limit) => now.slowWritesUs > limit * 1e6, "quorate top", false),
   },
-  BusyLoop: {
+  EventLoopLag: {
     severity: "warning",
     limit: 0.1,
     text: "the event loop of {member} is late by more than 100 ms",
@@ -261,7 +261,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       return once(isAbove(failed, failed + renewed, limit), "quorate top");
     },
   },
-  Descriptors: {
+  FileDescriptorsLow: {
     severity: "warning",
     limit: 0.8,
     text: "{member} has few files and sockets left",
@@ -271,7 +271,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       `printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && ${RESTART}`,
     ),
   },
-  CertificateEnds: {
+  CertificateExpiring: {
     severity: "warning",
     limit: 14,
     text: "the certificate that {member} shows to {shown_to} ends within 14 days",
@@ -300,7 +300,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       return once(last > 0 && isOld, "quorate snapshot save backup.snap");
     },
   },
-  Clock: {
+  ClockSkew: {
     severity: "warning",
     limit: 1,
     text: "the clocks of {cluster} differ by more than a second",
@@ -314,7 +314,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
       return once(member !== undefined, "timedatectl set-ntp true", { member, runOnMember: true });
     },
   },
-  OneAddress: {
+  DuplicateClientUrl: {
     severity: "warning",
     limit: 0,
     text: "{member} has the same address for clients as {other}",
@@ -325,13 +325,13 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
         const isSame = (other: MemberStats): boolean =>
           other.member.clientUrls.some((url) => member.member.clientUrls.includes(url));
         const other = all.slice(0, i).find(isSame);
-        const command = `quorate server --name ${member.member.name} --advertise-client-url https://$(hostname -f):7400`;
+        const command = `quorate server --name ${member.member.name} --advertise-client-urls https://$(hostname -f):7400`;
         return other === undefined
           ? []
           : [{ member, runOnMember: true, command, placeholders: { other: nameOf(other) } }];
       }),
   },
-  Apart: {
+  PeerUnreachable: {
     severity: "warning",
     limit: 0,
     text: "{member} has no connection to {other}",
@@ -355,7 +355,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
         }),
       ),
   },
-  Silence: {
+  PeerConnectionStalls: {
     severity: "warning",
     limit: 0,
     text: "{member} often hears nothing more from another member soon after they have connected",
@@ -376,7 +376,7 @@ export const HEALTH_CHECKS: Readonly<Record<FindingId, HealthCheck>> = {
         "quorate member add n3 --peer-urls https://n3.example.org:7401",
       ),
   },
-  Releases: {
+  VersionSkew: {
     severity: "warning",
     limit: 0,
     text: "{member} runs release {its}, and others run {newest}",
@@ -407,7 +407,7 @@ export function checkHealth(members: readonly MemberStats[], triedHosts: readonl
   const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
   const hosts = members.length > 0 ? members.flatMap(hostsOf) : triedHosts;
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
-  return (Object.entries(HEALTH_CHECKS) as [FindingId, HealthCheck][]).flatMap(
+  return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
     ([id, { severity, limit, text, action, find }]) =>
       find({ all: members, responding, revision }, limit).map(({ member, command, runOnMember, placeholders = {} }) => {
         const name = member === undefined ? undefined : nameOf(member);

@@ -110,7 +110,7 @@ const OPTIONS: Schema<NodeOptions> = object({
   dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
   name: text,
   peers: STATIC_MEMBERS,
-  token: text,
+  clusterToken: text,
   skipWaitForPeers: flag,
   join: object<NonNullable<NodeOptions["join"]>>({ endpoints: ENDPOINTS, username: text, password: text }, "endpoints"),
   tls: MEMBER_TLS,

@@ -31,7 +31,7 @@ const RESTORE_OPTIONS: Schema<RestoreSnapshotOptions> = object(
     dir: text,
     name: text,
     peers: STATIC_MEMBERS,
-    token: text,
+    clusterToken: text,
     bumpRevision: count,
     markCompacted: flag,
     withoutUsers: flag,
@@ -156,7 +156,7 @@ export interface RestoredMember {
  *
  * @example
  * for (const { name } of peers) {
- *   await restoreSnapshot({ file: "backup.snap", dir: `data/${name}`, name, peers, token: "second" });
+ *   await restoreSnapshot({ file: "backup.snap", dir: `data/${name}`, name, peers, clusterToken: "second" });
  * }
  */
 export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<RestoredMember> {

@@ -217,19 +217,19 @@ export class ClientSessions {
 
   /**
    * Looks up a write, without side effects. Returns `undefined` for a new write. For a duplicate, returns the cached
-   * result, or throws the cached error or `RESULT_NOT_KEPT`.
+   * result, or throws the cached error or `RESULT_EVICTED`.
    *
-   * Throws `CLIENT_EXPIRED`, `SEQUENCE_SETTLED` or `TOO_MANY_OPEN_WRITES` if the write must not be applied.
+   * Throws `CLIENT_SESSION_EXPIRED`, `DUPLICATE_SEQUENCE` or `TOO_MANY_INFLIGHT_WRITES` if the write must not be applied.
    */
   lookup({ clientId, sequence, lowestUnacknowledged }: Envelope): Result | undefined {
     const client = this.#clients.get(clientId);
-    if (client === undefined) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
+    if (client === undefined) throw new StoreError("CLIENT_SESSION_EXPIRED", { details: { clientId } });
     const lowest = Math.max(client.lowest, lowestUnacknowledged);
-    if (sequence < lowest) throw new StoreError("SEQUENCE_SETTLED", { details: { clientId, sequence, lowest } });
+    if (sequence < lowest) throw new StoreError("DUPLICATE_SEQUENCE", { details: { clientId, sequence, lowest } });
     const operation = client.operations.get(sequence);
     if (operation !== undefined) return cachedResultOf(operation);
     if (sequence - lowest >= INFLIGHT_WRITES_MAX) {
-      throw new StoreError("TOO_MANY_OPEN_WRITES", { details: { clientId, sequence, lowest } });
+      throw new StoreError("TOO_MANY_INFLIGHT_WRITES", { details: { clientId, sequence, lowest } });
     }
     return undefined;
   }
@@ -433,7 +433,7 @@ function cachedResultOf({ form, revision: at, bytes }: CachedOperation): Result 
     case RESULT_FORM.rejected:
       throw decodeError(bytes!);
     case RESULT_FORM.evicted:
-      throw new StoreError("RESULT_NOT_KEPT", { outcome: "applied", details: { revision: at } });
+      throw new StoreError("RESULT_EVICTED", { outcome: "applied", details: { revision: at } });
   }
 }
 

@@ -466,7 +466,7 @@ export class StateMachine {
         const { clientId, user } = envelope;
         // Only the user that registered the client may use its session, or change it.
         this.#isDenied = this.users.isEnabled && this.clientSessions.userOf(clientId) !== user;
-        if (this.#isDenied) throw new StoreError("CLIENT_EXPIRED", { details: { clientId } });
+        if (this.#isDenied) throw new StoreError("CLIENT_SESSION_EXPIRED", { details: { clientId } });
         const cached = this.clientSessions.lookup(envelope);
         if (cached !== undefined) return cached;
         this.#isFresh = true;
@@ -631,10 +631,10 @@ export const COMMAND_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "MEMBER_NOT_LEARNER",
   "RESULT_TOO_LARGE",
   "NO_SPACE",
-  "CLIENT_EXPIRED",
-  "SEQUENCE_SETTLED",
-  "TOO_MANY_OPEN_WRITES",
-  "RESULT_NOT_KEPT",
+  "CLIENT_SESSION_EXPIRED",
+  "DUPLICATE_SEQUENCE",
+  "TOO_MANY_INFLIGHT_WRITES",
+  "RESULT_EVICTED",
   "UNAUTHENTICATED",
   "PERMISSION_DENIED",
   "ROOT_USER_MISSING",

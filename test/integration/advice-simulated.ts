@@ -436,12 +436,12 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       await putAgain(await at.client("alone"), error);
     },
   },
-  CLIENT_EXPIRED: {
+  CLIENT_SESSION_EXPIRED: {
     advice: "registers again by itself",
     provoke: async (at) => at.call(put(), nth(12_345, 1, 1)),
     follow: async (at) => at.call(put(), nth(await registered(at), 1, 1)),
   },
-  SEQUENCE_SETTLED: {
+  DUPLICATE_SEQUENCE: {
     advice: "Give a new write a higher number than all acknowledged writes have",
     provoke: async (at) => {
       const clientId = await registered(at);
@@ -450,7 +450,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
     follow: async (at) => at.call(put(), nth(await registered(at), 3, 2)),
   },
-  TOO_MANY_OPEN_WRITES: {
+  TOO_MANY_INFLIGHT_WRITES: {
     advice: "Wait for the answer to the oldest write, or register again",
     provoke: async (at) => at.call(put(), nth(await registered(at), 5_000, 1)),
     follow: async (at) => {
@@ -458,7 +458,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       await at.call(put(), nth(await registered(at), 1, 1));
     },
   },
-  RESULT_NOT_KEPT: {
+  RESULT_EVICTED: {
     advice: "If you need its result, read the keys at `details.revision`",
     provoke: async (at) => {
       const clientId = await registered(at);

@@ -37,7 +37,7 @@ async function as(username?: string, password?: string): Promise<Client> {
 
 async function loginsFailed(): Promise<number> {
   const metrics = await fetch(`${node.clientUrl!.replace("ws:", "http:")}/metrics`);
-  return Number(/^quorate_logins_failed_total (.*)$/m.exec(await metrics.text())![1]);
+  return Number(/^quorate_auth_failures_total (.*)$/m.exec(await metrics.text())![1]);
 }
 
 test("a client that has a user goes on when users are switched on, a stranger does not", async () => {

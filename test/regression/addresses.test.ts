@@ -81,8 +81,8 @@ describe("others are told", () => {
   });
 
   it("by the command line too", async () => {
-    const listen = ["--listen-client-url", "ws://127.0.0.1:0", "--dir", join(temporaryDir(), "n1")];
-    const server = start(["server", ...listen, "--advertise-client-url", "ws://n1.example.org:7400", "--json"]);
+    const listen = ["--listen-client-urls", "ws://127.0.0.1:0", "--dir", join(temporaryDir(), "n1")];
+    const server = start(["server", ...listen, "--advertise-client-urls", "ws://n1.example.org:7400", "--json"]);
     await server.until(({ stdout }) => stdout.includes("\n"));
     expect(JSON.parse(server.stdout)).toMatchObject({ clientUrl: "ws://n1.example.org:7400" });
   });

@@ -36,7 +36,7 @@ it("with certificates, members on Bun speak TLS only, with clients and with each
     names.map((name, i) =>
       serveOnBun(bun, [
         ...["--name", name, "--dir", join(dir, name), "--initial-cluster", cluster],
-        ...["--listen-client-url", `https://${places[i]}`],
+        ...["--listen-client-urls", `https://${places[i]}`],
         ...["--cert-file", certFile, "--key-file", keyFile, "--trusted-ca-file", trustedCaFile],
       ]),
     ),
@@ -59,6 +59,6 @@ it("without certificates, a member on Bun answers etcd's clients, who speak HTTP
   const bun = await findBun();
   if (bun === undefined) return skip("needs Bun from npm's registry");
   const port = await freeBlock(1);
-  await serveOnBun(bun, ["--dir", join(temporaryDir(), "a"), "--listen-client-url", `http://127.0.0.1:${port}`]);
+  await serveOnBun(bun, ["--dir", join(temporaryDir(), "a"), "--listen-client-urls", `http://127.0.0.1:${port}`]);
   expect(await ask(`http://127.0.0.1:${port}`, undefined)).toBe('{"health":"true","reason":""}');
 });

@@ -5,7 +5,7 @@ import { start, temporaryDir } from "../support/cli.ts";
 
 /** A member in a process of its own, which goes on while this one stands still. */
 async function member(): Promise<string> {
-  const running = start(["server", "--dir", temporaryDir(), "--listen-client-url", "ws://127.0.0.1:0", "--json"]);
+  const running = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await running.until(({ stdout }) => stdout.includes("\n"));
   return (JSON.parse(running.stdout) as { clientUrl: string }).clientUrl;
 }

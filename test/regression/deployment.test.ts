@@ -34,7 +34,7 @@ test("a member that waits for the others passes the liveness probe, and has time
     process.execPath,
     [
       ...[MAIN, "server", "--name", "n1", "--dir", join(temporaryDir(), "n1"), "--json"],
-      ...["--listen-client-url", `ws://127.0.0.1:${port}`, "--listen-peer-url", `ws://127.0.0.1:${port + 1}`],
+      ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
       ...["--initial-cluster", names.map((name, i) => `${name}=ws://127.0.0.1:${port + 2 * i + 1}`).join()],
     ],
     { stdio: ["ignore", "ignore", "pipe"] },

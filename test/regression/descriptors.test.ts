@@ -81,7 +81,7 @@ test("240 clients of three members that may open 128 files: none ends, and who i
 test("silent sockets, half requests and upgrades without a greeting keep no client out, and end no member", async () => {
   const running = quorate(
     ...["server", "--dir", temporaryDir(), "--json"],
-    ...["--listen-client-url", "ws://127.0.0.1:0", "--listen-peer-url", "ws://127.0.0.1:0"],
+    ...["--listen-client-urls", "ws://127.0.0.1:0", "--listen-peer-urls", "ws://127.0.0.1:0"],
   );
   const { clientUrl, peerUrl } = JSON.parse(await running.line) as {
     readonly clientUrl: string;

@@ -103,7 +103,7 @@ describe("etcdctl's habits", () => {
 
   it("--data-dir is --dir, and the other way round", async () => {
     const dir = join(temporaryDir(), "n1");
-    const running = start(["server", "--data-dir", dir, "--listen-client-url", "ws://127.0.0.1:0", "--json"]);
+    const running = start(["server", "--data-dir", dir, "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
     await running.until(({ stdout }) => stdout.includes("\n"));
     expect(JSON.parse(running.stdout)).toMatchObject({ dir });
     const ran = await quorate(["snapshot", "restore", "absent.snap", "--dir", join(dir, "other")]);

@@ -155,7 +155,7 @@ test("a member without an address for others refuses a second one, which could n
   await using node = await Node.open();
   const client = node.client();
   const added = client.members.add(["ws://127.0.0.1:1"]);
-  await expect(added).rejects.toThrow("start it again with --listen-peer-url");
+  await expect(added).rejects.toThrow("start it again with --listen-peer-urls");
   await client.put("a", "1");
 });
 

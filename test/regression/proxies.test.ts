@@ -40,7 +40,7 @@ it("that keeps the public name reaches any other path once the member advertises
   const ignore = (): void => {};
   const log = { debug: ignore, info: ignore, error: ignore, warn: (fields: unknown) => void warnings.push(fields) };
   const { port } = await open({ log });
-  expect(await ask(port, "/metrics")).toMatch(/^403 .*--advertise-client-url/);
+  expect(await ask(port, "/metrics")).toMatch(/^403 .*--advertise-client-urls/);
   expect(warnings).toContainEqual(expect.objectContaining({ reason: expect.stringContaining("db.example.org") }));
   const other = await freeBlock(1);
   await open({ listenClientUrl: `ws://127.0.0.1:${other}`, advertiseClientUrl: "wss://db.example.org" });

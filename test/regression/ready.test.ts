@@ -31,7 +31,7 @@ it("a member says that it waits for a majority, and is ready once there is one, 
   const run = (name: string, ...flags: string[]) =>
     start([
       ...["server", "--name", name, "--dir", join(dir, name), "--initial-cluster", cluster, "--skip-wait-for-peers"],
-      ...["--listen-client-url", "ws://127.0.0.1:0", ...flags],
+      ...["--listen-client-urls", "ws://127.0.0.1:0", ...flags],
     ]);
   const first = run("n1");
   await first.until(({ stderr }) => stderr.includes("clients ws://"));

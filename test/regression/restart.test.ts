@@ -142,8 +142,8 @@ test("a member that was added starts with what `member add` printed: the command
       i === 0
         ? [
             ...["server", "--name", variable("NAME"), "--initial-cluster", variable("INITIAL_CLUSTER")],
-            ...["--listen-peer-url", variable("INITIAL_ADVERTISE_PEER_URLS")],
-            ...["--listen-client-url", `ws://127.0.0.1:${port}`],
+            ...["--listen-peer-urls", variable("INITIAL_ADVERTISE_PEER_URLS")],
+            ...["--listen-client-urls", `ws://127.0.0.1:${port}`],
           ]
         : commandsIn(added.stderr.replace(/^.*?: /, ""))[0]!;
     const server = start([...flags, "--dir", join(temporaryDir(), name)]);
@@ -160,8 +160,8 @@ test("what `member add` prints also starts a member where a secret guards the pe
   const [host, port] = [hostname(), await freeBlock(4)];
   const first = start(
     [
-      ...["server", "--name", "n1", "--listen-client-url", `ws://${host}:${port}`, "--insecure"],
-      ...["--listen-peer-url", `ws://${host}:${port + 1}`, "--secret-file", "secret"],
+      ...["server", "--name", "n1", "--listen-client-urls", `ws://${host}:${port}`, "--insecure"],
+      ...["--listen-peer-urls", `ws://${host}:${port + 1}`, "--secret-file", "secret"],
     ],
     { cwd },
   );
@@ -183,7 +183,7 @@ test("a member that looks into another directory than its own names it", async (
   await launcher.until(({ stderr }) => /n3 .*ended/.test(stderr));
   const other = join(temporaryDir(), "mistyped");
   const config = join(dir, "cluster.config.json");
-  const addresses = ["--listen-client-url", clientUrl, "--listen-peer-url", peerUrl];
+  const addresses = ["--listen-client-urls", clientUrl, "--listen-peer-urls", peerUrl];
   const refused = await quorate(["server", "--name", "n3", "--config", config, "--dir", other, ...addresses]);
   expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(other) });
 }, 60_000);

@@ -99,7 +99,7 @@ export class FilledCluster implements AsyncDisposable {
         "--initial-cluster",
         initial,
       ];
-      const urls = ["--listen-client-url", clientUrl, "--listen-peer-url", peerUrl];
+      const urls = ["--listen-client-urls", clientUrl, "--listen-peer-urls", peerUrl];
       const member = spawn(process.execPath, [main, ...args, ...urls], { stdio: ["ignore", "pipe", "inherit"] });
       endTogether(member);
       return { name, clientUrl, process: member };

@@ -142,8 +142,8 @@ function startCommand(name: string, peerUrl: string, members: readonly Member[])
   const clientHost = isLocal || isExposed ? host : "127.0.0.1";
   const beside = formatAddress(clientHost, port - 1, secure);
   const clientUrl = taken.some((url) => isSameAddress(url, beside)) ? formatAddress(clientHost, 0, secure) : beside;
-  const words = ["quorate server --name", name, "--join", endpointsOf(members), "--listen-peer-url", peerUrl];
-  words.push("--listen-client-url", clientUrl);
+  const words = ["quorate server --name", name, "--join", endpointsOf(members), "--listen-peer-urls", peerUrl];
+  words.push("--listen-client-urls", clientUrl);
   // `quorate certs` writes files with these names.
   if (secure) words.push("--cert-file member.crt --key-file member.key --trusted-ca-file ca.crt");
   if (isExposed && !secure) words.push("--insecure");

@@ -19,19 +19,33 @@ function parseReroute(text: string): Readonly<Record<string, string>> {
   return Object.fromEntries(pairs);
 }
 
+/** etcd takes a list in these flags, hence their plural names. A quorate member has one address of each kind. */
+function parseSingleUrl(text: string): string {
+  if (text.includes(",")) {
+    throw new InvalidArgumentError("Give only one URL. To listen on all interfaces, use the host 0.0.0.0.");
+  }
+  return text;
+}
+
 export function registerServer(program: QuorateCommand): void {
   const command = program
     .subcommand("server", "run one member in the foreground, until Ctrl-C")
     .setting("name", "<name>", "this member's name in the cluster")
     .setting("dir", "<dir>", "this member's own data directory (<dir of the file>/<name>)")
     .setting(
-      "listen-client-url",
+      "listen-client-urls",
       "<url>",
       "where to listen for clients, such as ws://127.0.0.1:7400 (port 0: a free one)",
+      parseSingleUrl,
     )
-    .setting("listen-peer-url", "<url>", "where to listen for the other members")
-    .setting("advertise-client-url", "<url>", "where clients reach this member (the listen address)")
-    .setting("advertise-peer-url", "<url>", "where the other members reach this one (the listen address)")
+    .setting("listen-peer-urls", "<url>", "where to listen for the other members", parseSingleUrl)
+    .setting("advertise-client-urls", "<url>", "where clients reach this member (the listen address)", parseSingleUrl)
+    .setting(
+      "initial-advertise-peer-urls",
+      "<url>",
+      "where the other members reach this one (the listen address)",
+      parseSingleUrl,
+    )
     .switch("auto-tls", "encrypt for clients, with a certificate that this member makes")
     .switch("peer-auto-tls", "encrypt between members, without verifying certificates; all members need this flag")
     .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", parseMemberList)
@@ -55,8 +69,8 @@ export function registerServer(program: QuorateCommand): void {
     .examples(
       "$ quorate server --name n1 --config cluster.config.json",
       "$ quorate server --name n4 --dir data/n4 --join 127.0.0.1:7400 \\",
-      "    --listen-client-url ws://127.0.0.1:7406 \\",
-      "    --listen-peer-url ws://127.0.0.1:7407",
+      "    --listen-client-urls ws://127.0.0.1:7406 \\",
+      "    --listen-peer-urls ws://127.0.0.1:7407",
     )
     .action(async (options: Record<string, unknown>, self: Command) => {
       const {
@@ -84,8 +98,15 @@ export function registerServer(program: QuorateCommand): void {
         fail("badArguments", `${settings.config} has no member "${name}" (it has ${names})`);
       }
       const { resolve } = await import("node:path");
-      const { dir, listenClientUrl, listenPeerUrl } = options as Record<string, string | undefined>;
-      const advertised = options as Pick<NodeOptions, "advertiseClientUrl" | "advertisePeerUrl">;
+      const {
+        dir,
+        listenClientUrls: listenClientUrl,
+        listenPeerUrls: listenPeerUrl,
+      } = options as Record<string, string | undefined>;
+      const advertised = options as {
+        readonly advertiseClientUrls?: string;
+        readonly initialAdvertisePeerUrls?: string;
+      };
       const secretFile = cluster?.secretFile ?? settings.secretFile;
       // Without a configuration file, `resolveCluster` still checks the flags.
       const {
@@ -106,9 +127,9 @@ export function registerServer(program: QuorateCommand): void {
       const peers = initial ?? (cluster && membersReached(cluster.members));
       // A listen address from a flag also overrides the advertise address from the configuration file.
       const advertiseClientUrl =
-        advertised.advertiseClientUrl ?? (listenClientUrl === undefined ? own?.advertiseClientUrl : undefined);
+        advertised.advertiseClientUrls ?? (listenClientUrl === undefined ? own?.advertiseClientUrl : undefined);
       const advertisePeerUrl =
-        advertised.advertisePeerUrl ?? (listenPeerUrl === undefined ? own?.advertisePeerUrl : undefined);
+        advertised.initialAdvertisePeerUrls ?? (listenPeerUrl === undefined ? own?.advertisePeerUrl : undefined);
       const clientUrl =
         listenClientUrl ??
         own?.clientUrl ??
@@ -116,7 +137,8 @@ export function registerServer(program: QuorateCommand): void {
       const peerUrl = listenPeerUrl ?? own?.peerUrl ?? initial?.find((peer) => peer.name === name)?.peerUrl;
       if (initial !== undefined && peerUrl === undefined)
         fail("badArguments", `--initial-cluster has no member "${name}"`);
-      if (join !== undefined && peerUrl === undefined) fail("badArguments", "a joining member needs --listen-peer-url");
+      if (join !== undefined && peerUrl === undefined)
+        fail("badArguments", "a joining member needs --listen-peer-urls");
 
       const ownDir = dir === undefined ? (own?.dir ?? resolve("quorate-data", name)) : resolve(dir);
       let tls = given;
@@ -142,7 +164,7 @@ export function registerServer(program: QuorateCommand): void {
           insecure,
           tls,
           ...(join === undefined
-            ? { peers, clusterToken: cluster?.token ?? settings.token }
+            ? { peers, clusterToken: cluster?.clusterToken ?? settings.clusterToken }
             : { join: { endpoints: join, username, password } }),
           jwtKeyFile,
           jwtAudience,

@@ -164,14 +164,14 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
   if (config !== undefined) {
     const { advertisedMembers: membersReached, readClusterConfig, resolveCluster } = await import("../config.ts");
     const whole = name === undefined ? dataDir : undefined;
-    const cluster = resolveCluster({ config, token, dir: whole }, readClusterConfig(config));
+    const cluster = resolveCluster({ config, clusterToken: token, dir: whole }, readClusterConfig(config));
     const peers = membersReached(cluster.members);
     const chosen = cluster.members.filter((member) => name === undefined || member.name === name);
     if (chosen.length === 0) {
       fail("badArguments", `${config} has no member "${name}" (it has ${peers.map((peer) => peer.name).join(", ")})`);
     }
     const targets = chosen.map((member) => ({
-      ...{ name: member.name, peers, token: cluster.token },
+      ...{ name: member.name, peers, token: cluster.clusterToken },
       dir: dataDir === undefined || whole !== undefined ? member.dir : resolve(dataDir),
     }));
     return { targets, cluster: whole === undefined ? undefined : cluster };

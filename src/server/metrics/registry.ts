@@ -103,7 +103,7 @@ const SAMPLED: Table<keyof Sample> = {
   watchers: gauge("etcd_debugging_mvcc_watcher_total", "watchers", ({ watches }) => watches.watchers),
   dbSizeBytes: gauge("etcd_mvcc_db_total_size_in_bytes", "size of the state on disk", ({ status }) => status.diskBytes),
   dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
-  indexBytes: gauge("quorate_keys_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
+  indexBytes: gauge("quorate_index_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
   writeP99Us: statOnly(({ recentP99: lately }) => lately.write * 1e6),
@@ -163,8 +163,8 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     ({ quota }) => quota.quotaBackendBytes,
   ),
   indexQuotaBytes: gauge(
-    "quorate_keys_memory_quota_bytes",
-    "limit of quorate_keys_memory_bytes, 0 if none",
+    "quorate_index_memory_quota_bytes",
+    "limit of quorate_index_memory_bytes, 0 if none",
     ({ quota }) => quota.indexQuotaBytes,
   ),
   silentPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls: silences }) => silences > 2).length),
@@ -221,7 +221,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     "results kept for repeated writes",
     ({ counts }) => counts.clientSessions.resultBytes,
   ),
-  gauge("quorate_passwords_waiting", "passwords that wait to be hashed", ({ passwords }) => passwords.pending),
+  gauge("quorate_password_hashes_pending", "passwords that wait to be hashed", ({ passwords }) => passwords.pending),
   gauge("quorate_peers_known", "peers in the membership", "peersKnown"),
   gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ replica }) =>
     replica.machine.alarms.list.map(({ member, alarm }) => [
@@ -268,7 +268,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     ({ counts }) => counts.clientSessions.registrations,
   ),
   counter(
-    "quorate_repeated_writes_total",
+    "quorate_deduplicated_writes_total",
     "repeated writes answered without being applied again",
     ({ counts }) => counts.clientSessions.hits,
   ),
@@ -278,7 +278,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     ({ watches }) => watches.rejected,
   ),
   counter(
-    "quorate_logins_failed_total",
+    "quorate_auth_failures_total",
     "logins refused for their name or password",
     ({ authenticator: logins }) => logins.failed,
   ),

@@ -96,7 +96,7 @@ const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
 const FORBIDDEN_ORIGIN = "FORBIDDEN_ORIGIN";
 const TLS_FAILED = "TLS_FAILED";
 const ADVERTISE =
-  "ask for the member's IP address, name the host in its --advertise-client-url, or let a proxy send `Host: localhost`";
+  "ask for the member's IP address, name the host in its --advertise-client-urls, or let a proxy send `Host: localhost`";
 /** gRPC's status code. */
 const UNAUTHENTICATED = "16";
 const REJECTIONS = {

@@ -11,40 +11,34 @@ const VERSION = new URL("../../../dist/protocol/etcd/version.js", import.meta.ur
 const TLS = /tls|cert|ca-file|key-file|crl|cipher/;
 const READY = "ready to serve client requests";
 
-/** Flags that take quorate's value as it is. */
-const SAME = {
-  name: "name",
-  "data-dir": "dir",
-  "initial-cluster-token": "token",
-  "quota-backend-bytes": "quota-bytes",
-  "heartbeat-interval": "heartbeat-ms",
-  "election-timeout": "election-timeout-ms",
-  "max-request-bytes": "max-request-bytes",
-  "max-txn-ops": "max-txn-ops",
-  "auto-compaction-mode": "auto-compaction-mode",
-  "auto-compaction-retention": "auto-compaction-retention",
-  "log-level": "log-level",
-  "cert-file": "cert-file",
-  "key-file": "key-file",
-  "trusted-ca-file": "trusted-ca-file",
-  "client-cert-auth": "client-cert-auth",
-  "peer-cert-file": "peer-cert-file",
-  "peer-key-file": "peer-key-file",
-  "peer-trusted-ca-file": "peer-trusted-ca-file",
-  "peer-client-cert-auth": "peer-client-cert-auth",
-  "auto-tls": "auto-tls",
-  "peer-auto-tls": "peer-auto-tls",
-};
-/** Flags that hold Go's durations. */
-const DURATIONS = { "watch-progress-notify-interval": "watch-progress-interval-ms" };
+/** Flags that quorate has too, with the same values. */
+const SAME = new Set([
+  "name",
+  "data-dir",
+  "initial-cluster-token",
+  "quota-backend-bytes",
+  "heartbeat-interval",
+  "election-timeout",
+  "max-request-bytes",
+  "max-txn-ops",
+  "auto-compaction-mode",
+  "auto-compaction-retention",
+  "log-level",
+  "cert-file",
+  "key-file",
+  "trusted-ca-file",
+  "client-cert-auth",
+  "peer-cert-file",
+  "peer-key-file",
+  "peer-trusted-ca-file",
+  "peer-client-cert-auth",
+  "auto-tls",
+  "peer-auto-tls",
+  "watch-progress-notify-interval",
+]);
 const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 /** Flags that hold addresses: here each member listens on one, and dials and names its own protocol's scheme. */
-const ADDRESSES = {
-  "listen-client-urls": "listen-client-url",
-  "advertise-client-urls": "advertise-client-url",
-  "listen-peer-urls": "listen-peer-url",
-  "initial-advertise-peer-urls": "advertise-peer-url",
-};
+const ADDRESSES = /^(listen|advertise|initial-advertise)-(client|peer)-urls$/;
 
 /**
  * `simple`, or `jwt,pub-key=FILE,priv-key=FILE,ttl=5m`. Tokens of quorate need no key of their own. etcd's have an end only as JWTs: a simple
@@ -54,7 +48,11 @@ function authToken(value) {
   const [kind, ...pairs] = value.split(",");
   if (kind !== "jwt") return [];
   const { "pub-key": key, ttl = "5m" } = Object.fromEntries(pairs.map((pair) => pair.split("=")));
-  return ["--auth-token-ttl-ms", String(milliseconds(ttl)), ...(key === undefined ? [] : ["--jwt-key-file", key])];
+  return [
+    "--auth-token-ttl",
+    String(Math.ceil(milliseconds(ttl) / 1_000)),
+    ...(key === undefined ? [] : ["--jwt-key-file", key]),
+  ];
 }
 
 const webSocket = (url) => url.replace(/^http/, "ws");
@@ -86,11 +84,10 @@ function translate(flags) {
   const given = ["server", "--json"];
   const dropped = [];
   for (const [flag, value] of flags) {
-    if (TLS.test(flag) && !(flag in SAME)) throw new Error(`--${flag}: quorate has no such flag`);
-    if (flag in SAME) given.push(`--${SAME[flag]}`, value);
-    else if (flag in DURATIONS) given.push(`--${DURATIONS[flag]}`, String(milliseconds(value)));
+    if (TLS.test(flag) && !SAME.has(flag)) throw new Error(`--${flag}: quorate has no such flag`);
+    if (SAME.has(flag)) given.push(`--${flag}`, value);
     else if (flag === "auth-token") given.push(...authToken(value));
-    else if (flag in ADDRESSES) given.push(`--${ADDRESSES[flag]}`, webSocket(first(value)));
+    else if (ADDRESSES.test(flag)) given.push(`--${flag}`, webSocket(first(value)));
     else if (!flag.startsWith("initial-cluster")) dropped.push(`--${flag}`);
   }
   const peers = flags.get("initial-cluster");

@@ -211,7 +211,8 @@ describe("bad arguments give one line and change nothing", () => {
       "autoCompactionMode revision needs autoCompactionRetention",
     ],
     ["no operations", ["server", "--max-txn-ops", "0"], 128, "Give a whole number from 1 on"],
-    ["a quota that is none", ["cluster", "--quota-bytes", "-2"], 128, "Give a whole number from -1 on"],
+    ["a quota that is none", ["cluster", "--quota-backend-bytes", "-2"], 128, "Give a whole number from -1 on"],
+    ["two listen URLs", ["server", "--listen-client-urls", "ws://127.0.0.1:0,ws://[::1]:0"], 128, "Give only one URL"],
     ["alarms as a table", ["alarm", "list", "now"], 128, "too many arguments"],
     ["too many nodes", ["cluster", "--nodes", "50"], 128, "from 1 to 9"],
   ];

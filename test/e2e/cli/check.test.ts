@@ -115,7 +115,7 @@ describe("the rate of writes", () => {
 });
 
 test("a short run: refused on keys that are there, judged, and cleaned up after", async () => {
-  const member = start(["server", "--dir", temporaryDir(), "--listen-client-url", "ws://127.0.0.1:0", "--json"]);
+  const member = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await member.until(({ stdout }) => stdout.includes("\n"));
   const endpoints = [
     "--endpoints",

@@ -264,9 +264,9 @@ test("a directory is refused while in use, and for another cluster", async () =>
     "n1",
     "--config",
     config,
-    "--listen-client-url",
+    "--listen-client-urls",
     "ws://127.0.0.1:0",
-    "--listen-peer-url",
+    "--listen-peer-urls",
     "ws://127.0.0.1:0",
   ]);
   expect(inUse).toMatchObject({ code: 1, stdout: "", stderr: expect.stringMatching(/^Error: .*in use.*\n$/) });
@@ -280,7 +280,7 @@ test("a directory is refused while in use, and for another cluster", async () =>
   const other = await quorate(["cluster", "--base-port", "0", "--nodes", "3", "--dir", dir]);
   expect(other).toMatchObject({ code: 1, stdout: "", stderr: expect.stringContaining("holds the cluster of n1") });
   expect(other.stderr).toContain(`To add members, add them to ${config}`);
-  const member = await quorate(["server", "--name", "n1", "--config", config, "--token", "another"]);
+  const member = await quorate(["server", "--name", "n1", "--config", config, "--initial-cluster-token", "another"]);
   expect(member).toMatchObject({
     code: 1,
     stdout: "",
@@ -291,7 +291,7 @@ test("a directory is refused while in use, and for another cluster", async () =>
 
 test("a member alone serves, prints its ready line as JSON, and ends on SIGTERM", async () => {
   const dir = join(temporaryDir(), "n1");
-  const server = start(["server", "--name", "n1", "--dir", dir, "--listen-client-url", "ws://127.0.0.1:0", "--json"]);
+  const server = start(["server", "--name", "n1", "--dir", dir, "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await server.until(({ stdout }) => stdout.includes("\n"));
   const ready = JSON.parse(server.stdout) as { clientUrl: string; event: string; name: string; dir: string };
   expect(ready).toMatchObject({ event: "ready", name: "n1", dir });
@@ -308,7 +308,14 @@ test("a member alone serves, prints its ready line as JSON, and ends on SIGTERM"
 
 test("a full member: what is refused, who says so, and how it ends", async () => {
   const dir = join(temporaryDir(), "n1");
-  const at = ["--listen-client-url", "ws://127.0.0.1:0", "--quota-bytes", "20000", "--auto-compaction-retention", "0"];
+  const at = [
+    "--listen-client-urls",
+    "ws://127.0.0.1:0",
+    "--quota-backend-bytes",
+    "20000",
+    "--auto-compaction-retention",
+    "0",
+  ];
   const server = start(["server", "--name", "n1", "--dir", dir, ...at, "--json"]);
   await server.until(({ stdout }) => stdout.includes("\n"));
   const ready = JSON.parse(server.stdout) as { clientUrl: string; id: string };
@@ -346,9 +353,9 @@ test("beyond the loopback address a secret is needed", async () => {
     "n1",
     "--dir",
     dir,
-    "--listen-client-url",
+    "--listen-client-urls",
     "ws://127.0.0.1:0",
-    "--listen-peer-url",
+    "--listen-peer-urls",
     "ws://0.0.0.0:0",
   ];
   const ran = await quorate(["server", ...flags]);
@@ -358,7 +365,7 @@ test("beyond the loopback address a secret is needed", async () => {
 
 test("one embedded member grows to two without stopping", async () => {
   const root = temporaryDir();
-  const free = ["--listen-client-url", "ws://127.0.0.1:0"];
+  const free = ["--listen-client-urls", "ws://127.0.0.1:0"];
   const first = start([
     "server",
     "--name",
@@ -366,7 +373,7 @@ test("one embedded member grows to two without stopping", async () => {
     "--dir",
     join(root, "n1"),
     ...free,
-    "--listen-peer-url",
+    "--listen-peer-urls",
     "ws://127.0.0.1:0",
     "--json",
   ]);
@@ -390,7 +397,7 @@ test("one embedded member grows to two without stopping", async () => {
     "--dir",
     join(root, "n2"),
     ...free,
-    "--listen-peer-url",
+    "--listen-peer-urls",
     peerUrl,
     "--join",
     endpoints,

@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, expect, test, vi } from "vitest";
 import { clusterConfigJsonSchema, SCHEMA_FILE } from "../../../scripts/generate-schema.ts";
@@ -180,9 +180,41 @@ describe("a bad field is named", () => {
   });
 });
 
+test("flags and environment variables have etcd's names and units", () => {
+  vi.stubEnv("QUORATE_INITIAL_CLUSTER_TOKEN", "second");
+  const command = addSettings(new QuorateCommand());
+  const flags = "--heartbeat-interval 50 --election-timeout 500 --quota-backend-bytes 9000 --auth-token-ttl 300";
+  command.parse([...flags.split(" "), "--watch-progress-notify-interval", "1m30s"], { from: "user" });
+  vi.unstubAllEnvs();
+  const { clusterToken, options } = resolveCluster(settingsOf(command.opts()), undefined);
+  expect({ clusterToken, ...options }).toEqual({
+    clusterToken: "second",
+    heartbeatIntervalMs: 50,
+    electionTimeoutMs: 500,
+    quotaBackendBytes: 9_000,
+    authTokenTtlMs: 300_000,
+    watchProgressIntervalMs: 90_000,
+  });
+});
+
+test("reads the former field names only in the file that `quorate cluster` wrote into its data directory", () => {
+  const dir = join(temporaryDir(), "data");
+  mkdirSync(dir, { recursive: true });
+  const file = join(dir, "cluster.config.json");
+  const former = { token: "mine", heartbeatMs: 50, quotaBytes: -1, members: [n1] };
+  writeFileSync(file, JSON.stringify({ ...former, dir, logLevel: "warn" }));
+  expect(readClusterConfig(file)).toMatchObject({
+    clusterToken: "mine",
+    heartbeatIntervalMs: 50,
+    quotaBackendBytes: -1,
+  });
+  writeFileSync(file, JSON.stringify(former));
+  expect(() => readClusterConfig(file)).toThrow('unknown field "token"');
+});
+
 describe("flags before file before defaults", () => {
   const file: ClusterConfig = {
-    token: "mine",
+    clusterToken: "mine",
     dir: "store",
     members: [n1, { ...n2, dir: "elsewhere" }],
     heartbeatIntervalMs: 50,
@@ -191,7 +223,7 @@ describe("flags before file before defaults", () => {
 
   test("with nothing, three members from port 7400", () => {
     const cluster = resolveCluster({}, undefined);
-    expect(cluster.token).toBe("quorate-cluster");
+    expect(cluster.clusterToken).toBe("quorate-cluster");
     expect(cluster.logLevel).toBe("warn");
     expect(cluster.members.map(({ name, clientUrl, peerUrl }) => [name, clientUrl, peerUrl])).toEqual([
       ["n1", "ws://127.0.0.1:7400", "ws://127.0.0.1:7401"],
@@ -204,14 +236,14 @@ describe("flags before file before defaults", () => {
   test("paths in the file start from the file", () => {
     const cluster = resolveCluster({ config }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/etc/quorate/store/n1", "/etc/quorate/elsewhere"]);
-    expect(cluster.token).toBe("mine");
+    expect(cluster.clusterToken).toBe("mine");
     expect(cluster.options).toEqual({ heartbeatIntervalMs: 50 });
   });
 
   test("a flag beats the file", () => {
-    const cluster = resolveCluster({ config, dir: "/flag", token: "flag", heartbeatIntervalMs: 40 }, file);
+    const cluster = resolveCluster({ config, dir: "/flag", clusterToken: "flag", heartbeatIntervalMs: 40 }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/flag/n1", "/flag/n2"]);
-    expect(cluster.token).toBe("flag");
+    expect(cluster.clusterToken).toBe("flag");
     expect(cluster.options).toEqual({ heartbeatIntervalMs: 40 });
   });
 

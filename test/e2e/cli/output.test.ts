@@ -471,11 +471,18 @@ describe("lease", () => {
 
 describe("doctor", () => {
   const slow = (member: string): HealthIssue => ({
-    ...{ id: "SlowDisk", severity: "warning", member, on: member },
+    ...{ id: "HighFsyncDurations", severity: "warning", member, on: member },
     ...{ text: `log writes are slow at ${member}`, action: "Take a faster disk.", command: "ionice" },
   });
   const full: HealthIssue = {
-    ...{ id: "Space", severity: "critical", member: "n2", text: "n2 is full", action: "Compact.", command: "compact" },
+    ...{
+      id: "DatabaseQuotaLowSpace",
+      severity: "critical",
+      member: "n2",
+      text: "n2 is full",
+      action: "Compact.",
+      command: "compact",
+    },
   };
 
   test("members with the same trouble share the advice", () => {
@@ -495,7 +502,7 @@ describe("doctor", () => {
   test("json: one object for each", () => {
     const written = formatHealthIssues([full], [], { format: "json", hex: false });
     expect(written).toBe(
-      '{"healthy":false,"findings":[{"id":"Space","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
+      '{"healthy":false,"findings":[{"id":"DatabaseQuotaLowSpace","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
     );
   });
 });

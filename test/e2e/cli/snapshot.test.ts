@@ -75,7 +75,7 @@ test("saved under load, looked into, restored as three members, started: all is 
   const base = await freeBlock(6);
   const config = (token: string): string =>
     JSON.stringify({
-      token,
+      clusterToken: token,
       dir: "restored",
       members: ["n1", "n2", "n3"].map((name, i) => ({
         name,

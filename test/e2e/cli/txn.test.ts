@@ -5,7 +5,7 @@ import { quorate, start, temporaryDir } from "../../support/cli.ts";
 const PROMPTS = ["compares:\n", "success requests (get, put, del):\n", "failure requests (get, put, del):\n"] as const;
 
 test("txn --interactive prompts before each block, and tells what is wrong at once", async () => {
-  const member = start(["server", "--dir", temporaryDir(), "--listen-client-url", "ws://127.0.0.1:0", "--json"]);
+  const member = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await member.until(({ stdout }) => stdout.includes("\n"));
   const { clientUrl } = JSON.parse(member.stdout) as { clientUrl: string };
   const endpoints = ["--endpoints", clientUrl.replace("ws://", "")];

@@ -34,16 +34,16 @@ const ETCD_RULES = join(root, "etcd.yml");
 const hasEtcdRules = hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
 
 /** Of the process alone. */
-const PROCESS = ["QuorateBusyLoop", "QuorateDescriptors"];
+const PROCESS = ["QuorateEventLoopLag", "QuorateFileDescriptorsLow"];
 
 /** Two worlds with several causes each, and the alerts that these have. */
 const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [
   [
     "a slow disk, a full store, a member that is cut off, leases that are gone and an old certificate",
     [
-      ...["QuorateSlowWrites", "QuorateSlowDisk", "QuorateSpace"],
-      ...["QuorateMemberBehind", "QuorateLeaseRenewalsFail", "QuorateCertificateEnds", "QuorateKeyMemory"],
-      ...["QuorateDiskFull", "QuorateClock"],
+      ...["QuorateSlowWrites", "QuorateHighFsyncDurations", "QuorateDatabaseQuotaLowSpace"],
+      ...["QuorateMemberBehind", "QuorateLeaseRenewalsFail", "QuorateCertificateExpiring", "QuorateIndexMemoryHigh"],
+      ...["QuorateDiskFull", "QuorateClockSkew"],
     ],
     {
       process: { diskBytes: 1e11, diskFreeBytes: 5e8 },
@@ -139,10 +139,10 @@ test.skipIf(!hasPromtool)(
   },
 );
 
-test.skipIf(!hasPromtool)("QuorateDiffers fires when a member reports a state hash mismatch", () => {
+test.skipIf(!hasPromtool)("QuorateStateHashMismatch fires when a member reports a state hash mismatch", () => {
   const scrapes = new Scrapes();
   for (let i = 0; i < 4; i++) scrapes.add(new Map([["n1", "quorate_state_hash_mismatch 1\n"]]));
-  scrapes.check(["QuorateDiffers"], ',alertname="QuorateDiffers"');
+  scrapes.check(["QuorateStateHashMismatch"], ',alertname="QuorateStateHashMismatch"');
 });
 
 test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes minutes to apply", async () => {
@@ -161,7 +161,7 @@ test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes 
   expect([...scrapes.found]).toContain("ApplyStalled");
 });
 
-test.skipIf(!hasPromtool)("QuorateDescriptors and QuorateBusyLoop fire", () => {
+test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fire", () => {
   // A process that has nearly used up what it may open and works for long at a time, and its page for ten minutes.
   const program = `
     import { openSync } from "node:fs";
@@ -207,6 +207,6 @@ test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
 
 test("each alert has its cause here", () => {
   const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
-  firing.push("QuorateDiffers", "QuorateApplyStalled");
+  firing.push("QuorateStateHashMismatch", "QuorateApplyStalled");
   expect(firing.sort()).toEqual([...alerts].sort());
 });

@@ -106,7 +106,7 @@ const LIBFAKETIME: readonly string[] = [
 ];
 /** Members that catch up by snapshot, and flushes that faults can hit, in minutes instead of hours. */
 const FLAGS: readonly string[] = [
-  ...["--trailing-entries", "200", "--flush-interval-ms", "300", "--election-timeout-ms", `${ELECTION_MS}`],
+  ...["--trailing-entries", "200", "--flush-interval-ms", "300", "--election-timeout", `${ELECTION_MS}`],
 ];
 
 export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {

@@ -25,6 +25,7 @@ import type { Clock } from "../../../src/platform/clock.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
 import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";
 import type { CrashMode } from "../../../src/testing/world.ts";
+import { flagsFor } from "../../support/older-flags.ts";
 import { HashAgreement } from "../framework/checkers/hash-agreement.ts";
 import type { Role } from "../framework/checkers/run-record.ts";
 import { Counters } from "../framework/counters.ts";
@@ -95,6 +96,7 @@ export class ProcessCluster implements FaultControls {
   /** Compactions stay at or below. */
   compactLimit: () => number = () => Infinity;
   readonly #o: ProcessClusterOptions;
+  #oldFlags: ReturnType<typeof flagsFor> | undefined;
   readonly #slots: Slot[] = [];
   readonly #slotOf = new Map<string, Slot>();
   readonly #clientPorts = new Map<string, number>();
@@ -248,7 +250,7 @@ export class ProcessCluster implements FaultControls {
     if (this.#o.smallDisks === true) this.#mount(home);
     const program = this.#ids.has(name) ? main : oldMain;
     const args = [program, "server", "--name", name, "--dir", join(home, "data"), "--json", "--log-level", "info"];
-    args.push("--listen-client-url", this.#directUrl(name), "--listen-peer-url", this.#peerUrl(name));
+    args.push("--listen-client-urls", this.#directUrl(name), "--listen-peer-urls", this.#peerUrl(name));
     const others = this.#slots.filter((slot) => slot !== this.#slotOf.get(name));
     const mine = this.#slotOf.get(name)!;
     const reroutes = others.map(
@@ -258,7 +260,7 @@ export class ProcessCluster implements FaultControls {
     if (this.#joins.has(name)) args.push("--join", this.directUrls().join(","));
     else
       args.push(
-        "--token",
+        "--initial-cluster-token",
         TOKEN,
         "--initial-cluster",
         this.#founders.map((each) => `${each}=${this.#founderUrl(each)}`).join(","),
@@ -277,7 +279,9 @@ export class ProcessCluster implements FaultControls {
         rate === 1 ? { ...jumping, DONT_FAKE_MONOTONIC: "1" } : { FAKETIME: `+0 x${rate.toFixed(3)}` },
       );
     }
-    const child = spawn(process.execPath, [...args, ...flags], { stdio: ["ignore", "pipe", "pipe"], env });
+    args.push(...flags);
+    const translated = program === main ? args : (this.#oldFlags ??= flagsFor(program))(args);
+    const child = spawn(process.execPath, translated, { stdio: ["ignore", "pipe", "pipe"], env });
     const started: Process = { child, said: [], isUp: false, wanted: false };
     this.#processes.set(name, started);
     this.#children.add(child);

@@ -126,7 +126,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
     cluster.server(cluster.leader!)!.handle({ kind: "stats" }, { timeoutMs: 5_000 }),
   );
   const found = result.kind === "stats" ? checkHealth(decodeMemberStats(result)) : [];
-  expect(found).toMatchObject([{ id: "Differs", member: stays, command: `quorate member replace ${stays}` }]);
+  expect(found).toMatchObject([{ id: "StateHashMismatch", member: stays, command: `quorate member replace ${stays}` }]);
   expect(await world.until(() => cluster.failures.length > 0, 70_000)).toBe(true);
   const differs = new RegExp(`^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* other data than most members`);
   expect(story.errors).toMatch(differs);

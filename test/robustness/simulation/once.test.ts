@@ -156,7 +156,7 @@ describe("one write at several members", () => {
       expect(await story.settle(story.put(next, "1", of(client)))).toBe(told);
       expect(await story.settle(story.put(next, "2", of(client, 2, 2)))).toBe(told + 1);
       const error = await story.caught(story.put(next, "1", of(client)));
-      expect(error).toMatchObject({ code: "SEQUENCE_SETTLED", outcome: "rejected" });
+      expect(error).toMatchObject({ code: "DUPLICATE_SEQUENCE", outcome: "rejected" });
       expect(await story.values()).toEqual(["1", "2"]);
     }
   });
@@ -244,7 +244,7 @@ describe("registrations expire", () => {
     await world.runFor(2 * IDLE_MS);
     expect(cluster.server(cluster.leader!)!.metricSources().counts.clientSessions.clients).toBe(0);
     expect(await story.caught(story.put(cluster.leader!, "late", of(busy, 9, 9)))).toMatchObject({
-      code: "CLIENT_EXPIRED",
+      code: "CLIENT_SESSION_EXPIRED",
       outcome: "rejected",
     });
     expect(await story.values()).not.toContain("late");
@@ -270,7 +270,7 @@ describe("registrations expire", () => {
     expect(cluster.server("n1")!.metricSources().counts.clientSessions.clients).toBe(0);
     strikes = false;
     world.host("client0").resume();
-    expect(await story.caught(doubtful)).toMatchObject({ code: "CLIENT_EXPIRED", outcome: "unknown" });
+    expect(await story.caught(doubtful)).toMatchObject({ code: "CLIENT_SESSION_EXPIRED", outcome: "unknown" });
     await story.settle(client.put("a", "3"));
     expect(await story.values()).toEqual(["1", "2", "3"]);
   });

@@ -133,7 +133,7 @@ describe("the outcome speaks of the whole call", () => {
     /** Registrations that it takes. Default 1. */
     readonly registrations?: number;
   }
-  const expired = failing("CLIENT_EXPIRED");
+  const expired = failing("CLIENT_SESSION_EXPIRED");
   const cases: readonly Case[] = [
     {
       name: "a refusal that is no member's fault",
@@ -167,8 +167,8 @@ describe("the outcome speaks of the whole call", () => {
     },
     {
       name: "the ledger's word that it was applied",
-      meets: [LOST, failing("RESULT_NOT_KEPT", "applied")],
-      ends: { code: "RESULT_NOT_KEPT", outcome: "applied" },
+      meets: [LOST, failing("RESULT_EVICTED", "applied")],
+      ends: { code: "RESULT_EVICTED", outcome: "applied" },
     },
     { name: "a registration that has expired", meets: [expired], ends: "answered", registrations: 2 },
     {
@@ -180,12 +180,12 @@ describe("the outcome speaks of the whole call", () => {
     {
       name: "one that has expired after an unknown attempt",
       meets: [LOST, expired],
-      ends: { code: "CLIENT_EXPIRED", outcome: "unknown" },
+      ends: { code: "CLIENT_SESSION_EXPIRED", outcome: "unknown" },
     },
     {
       name: "an acknowledged sequence after an unknown attempt",
-      meets: [LOST, failing("SEQUENCE_SETTLED")],
-      ends: { code: "SEQUENCE_SETTLED", outcome: "unknown" },
+      meets: [LOST, failing("DUPLICATE_SEQUENCE")],
+      ends: { code: "DUPLICATE_SEQUENCE", outcome: "unknown" },
     },
     {
       name: "refusals until the time is up",
@@ -223,7 +223,13 @@ describe("the outcome speaks of the whole call", () => {
   });
 
   test("only what the state machine itself answers settles a call", () => {
-    for (const code of ["NO_LEADER", "TOO_MANY_REQUESTS", "CLIENT_EXPIRED", "SEQUENCE_SETTLED", "EMPTY_KEY"] as const) {
+    for (const code of [
+      "NO_LEADER",
+      "TOO_MANY_REQUESTS",
+      "CLIENT_SESSION_EXPIRED",
+      "DUPLICATE_SEQUENCE",
+      "EMPTY_KEY",
+    ] as const) {
       expect(isFinal(failing(code))).toBe(false);
     }
     expect(isFinal(failing("KEY_NOT_FOUND"))).toBe(true);
@@ -245,9 +251,9 @@ test("what the state machine may answer to a numbered write settles its call, an
     "TOO_MANY_LEARNERS",
     "MEMBER_NOT_LEARNER",
     "NO_SPACE",
-    "CLIENT_EXPIRED",
-    "SEQUENCE_SETTLED",
-    "TOO_MANY_OPEN_WRITES",
+    "CLIENT_SESSION_EXPIRED",
+    "DUPLICATE_SEQUENCE",
+    "TOO_MANY_INFLIGHT_WRITES",
     "UNAUTHENTICATED",
     "PERMISSION_DENIED",
     "ROOT_USER_MISSING",
@@ -261,7 +267,7 @@ test("what the state machine may answer to a numbered write settles its call, an
     "INVALID_AUTH_MANAGEMENT",
   ];
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
-    const isApplied = code === "RESULT_TOO_LARGE" || code === "RESULT_NOT_KEPT";
+    const isApplied = code === "RESULT_TOO_LARGE" || code === "RESULT_EVICTED";
     const expected = COMMAND_ERRORS.has(code) && !others.includes(code);
     expect(`${code} ${isFinal(failing(code, isApplied ? "applied" : "rejected"))}`).toBe(`${code} ${expected}`);
   }
@@ -362,7 +368,7 @@ describe("registrations", () => {
 
   test("one that has expired is not used again", async () => {
     const rig = await open(1);
-    rig.meets(failing("CLIENT_EXPIRED"));
+    rig.meets(failing("CLIENT_SESSION_EXPIRED"));
     await rig.script.settle(rig.client.put("a", ""));
     await rig.script.settle(rig.client.put("b", ""));
     expect(rig.writes.map(({ operation }) => operation.clientId)).toEqual([101, 102, 102]);

@@ -8,9 +8,9 @@ describe("what may be done twice", () => {
     ["LEADER_CHANGED", "unknown"],
     ["TOO_MANY_REQUESTS", "rejected"],
     // A laptop that slept: the connection went in mid-call, and the registration meanwhile.
-    ["CLIENT_EXPIRED", "unknown"],
+    ["CLIENT_SESSION_EXPIRED", "unknown"],
     // A leader's value of 100 KB, whose first answer was lost.
-    ["RESULT_NOT_KEPT", "applied"],
+    ["RESULT_EVICTED", "applied"],
   ])("is done again after %s (%s)", async (code, outcome) => {
     const { client } = await member();
     using bounds = new ClientCallContext(client, {});

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { memberId } from "../../../src/base/ids.ts";
-import { agreeingQuorum, checkHealth, type FindingId, HEALTH_CHECKS } from "../../../src/health/checks.ts";
+import { agreeingQuorum, checkHealth, HEALTH_CHECKS, type HealthCheckId } from "../../../src/health/checks.ts";
 import { type MemberStats, type Sample, type Stats, trendsOf, withNames } from "../../../src/health/stats.ts";
 
 const DAY_MS = 86_400_000;
@@ -63,10 +63,10 @@ function verdicts(members: readonly MemberStats[]): (boolean | undefined)[] {
 }
 
 /** Each trouble: the members that have it, the sentence and the command. */
-const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text: string, command: string]>> = {
+const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], text: string, command: string]>> = {
   ClusterDown: [[], "no member of the cluster answers", "systemctl start quorate"],
   NoLeader: [all({ isLeaderless: 1 }), "the cluster has no leader: nobody can write", "systemctl start quorate"],
-  Differs: [
+  StateHashMismatch: [
     with3({ stateHash: 8 }),
     "n3 has another state hash than the other members, so its data may differ",
     "quorate member replace n3",
@@ -76,8 +76,12 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "a committed write has waited more than 5 s to be applied at n3, so other requests wait too",
     "quorate top",
   ],
-  Space: [with3({ dbSizeInUseBytes: 1.7e9 }), "n3 has used more than 80 % of its quota", "quorate compaction 90000"],
-  KeyMemory: [
+  DatabaseQuotaLowSpace: [
+    with3({ dbSizeInUseBytes: 1.7e9 }),
+    "n3 has used more than 80 % of its quota",
+    "quorate compaction 90000",
+  ],
+  IndexMemoryHigh: [
     with3({ indexBytes: 9e8 }),
     "the names and revisions of keys take more than 80 % of the memory that they may take at n3",
     "quorate compaction 90000",
@@ -88,7 +92,7 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "journalctl --vacuum-size=100M",
   ],
   MemberDown: [[member(1), member(2), member(3, silent)], "n3 does not answer", "systemctl start quorate"],
-  Unstarted: [
+  MemberUnstarted: [
     [member(1), member(2), member(3, { ...silent, member: { ...member(3).member, name: "" } })],
     "wss://n3:7401 was added and has never run",
     "quorate member remove 3",
@@ -98,13 +102,13 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "the cluster changed its leader more than once in an hour",
     "quorate top",
   ],
-  SlowDisk: [
+  HighFsyncDurations: [
     with3({ slowFsyncsUs: 120_000 }),
     "log writes take more than 100 ms at n3",
     "ionice -c 1 -p $(systemctl show -P MainPID quorate)",
   ],
   SlowWrites: [with3({ slowWritesUs: 120_000 }), "one write in a hundred takes more than 100 ms at n3", "quorate top"],
-  BusyLoop: [
+  EventLoopLag: [
     with3({ eventLoopLagUs: 120_000 }),
     "the event loop of n3 is late by more than 100 ms",
     "renice -n -10 -p $(systemctl show -P MainPID quorate)",
@@ -115,12 +119,12 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "more than one lease renewal in a thousand fails in the cluster",
     "quorate top",
   ],
-  Descriptors: [
+  FileDescriptorsLow: [
     with3({ openFds: 900 }),
     "n3 has few files and sockets left",
     "printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && systemctl restart quorate",
   ],
-  CertificateEnds: [
+  CertificateExpiring: [
     with3({ clientCertificateExpiresAt: NOW + 13 * DAY_MS }),
     "the certificate that n3 shows to clients ends within 14 days",
     "quorate certs init certs --hosts n1,n2,n3",
@@ -130,17 +134,17 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "nobody has saved a backup of the cluster for a day",
     "quorate snapshot save backup.snap",
   ],
-  Clock: [
+  ClockSkew: [
     [member(1), member(2), member(3, { clockAheadMs: -1_500 })],
     "the clocks of the cluster differ by more than a second",
     "timedatectl set-ntp true",
   ],
-  OneAddress: [
+  DuplicateClientUrl: [
     [member(1), member(2), member(3, { member: { ...member(3).member, clientUrls: ["wss://n1:7400"] } })],
     "n3 has the same address for clients as n1",
-    "quorate server --name n3 --advertise-client-url https://$(hostname -f):7400",
+    "quorate server --name n3 --advertise-client-urls https://$(hostname -f):7400",
   ],
-  Apart: [
+  PeerUnreachable: [
     [
       member(1),
       member(2, {
@@ -154,7 +158,7 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "n2 has no connection to n3",
     "nc -vz n3 7401",
   ],
-  Silence: [
+  PeerConnectionStalls: [
     with3({ silentPeers: 1 }),
     "n3 often hears nothing more from another member soon after they have connected",
     "ip link set dev eth0 mtu 1280",
@@ -164,7 +168,7 @@ const PLANTED: Readonly<Record<FindingId, readonly [readonly MemberStats[], text
     "the cluster has two members with a vote: if one fails, nobody can write",
     "quorate member add n3 --peer-urls https://n3.example.org:7401",
   ],
-  Releases: [
+  VersionSkew: [
     [member(1, { version: "1.10.0" }), member(2, { version: "1.10.0" }), member(3)],
     "n3 runs release 1.2.0, and others run 1.10.0",
     "npm install -g quorate@1.10.0 && systemctl restart quorate",
@@ -218,7 +222,7 @@ test("members that are never at the same entry compare their data at an older on
     member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, markedIndex: 8_192, markedHash } });
   expect(checkHealth([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
   const members = [busy(1, 5), busy(2, 5), busy(3, 6)];
-  expect(checkHealth(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["Differs n3"]);
+  expect(checkHealth(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["StateHashMismatch n3"]);
   expect(verdicts(members)).toEqual([true, true, false]);
 });
 
@@ -249,7 +253,9 @@ test("a learner's hash does not count against a voter, but a quorum's counts aga
   const [, , odd] = with3({ stateHash: 8 });
   expect(verdicts([member(1), odd!, learner({})])).toEqual([undefined, undefined, undefined]);
   expect(verdicts([member(1), member(2), member(3), learner({ stateHash: 8 })])).toEqual([true, true, true, false]);
-  const differs = checkHealth([member(1), odd!, learner({ stateHash: 8 })]).filter(({ id }) => id === "Differs");
+  const differs = checkHealth([member(1), odd!, learner({ stateHash: 8 })]).filter(
+    ({ id }) => id === "StateHashMismatch",
+  );
   expect(differs.map(({ member }) => member)).not.toContain("n1");
 });
 
@@ -263,7 +269,7 @@ test("a member that writes fast is not behind because it answered earlier", () =
 
 test("the disk is not blamed for an event loop that is late", () => {
   const found = checkHealth(with3({ eventLoopLagUs: 120_000, slowFsyncsUs: 230_000 }));
-  expect(found.map(({ id }) => id)).toEqual(["BusyLoop"]);
+  expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);
 });
 
 test("one slow write is no trend, and neither is a minute's", () => {
@@ -300,7 +306,7 @@ test("each finding that Prometheus can see has its alert, with the same limit, s
     const severity = /severity: (\w+)/.exec(rule)?.[1];
     return [/^\w+/.exec(rule)![0], { severity, text, action: field("action") }] as const;
   });
-  const rows = (Object.entries(HEALTH_CHECKS) as [FindingId, (typeof HEALTH_CHECKS)[FindingId]][]).filter(
+  const rows = (Object.entries(HEALTH_CHECKS) as [HealthCheckId, (typeof HEALTH_CHECKS)[HealthCheckId]][]).filter(
     ([, { hasNoAlert }]) => hasNoAlert !== true,
   );
   expect(Object.fromEntries(alerts)).toEqual(

@@ -26,9 +26,9 @@ test("each trouble is found, and the log of the leader says when it begins and w
   await world.runFor(130_000);
   const found = await world.settle(cluster.findings(leader));
   expect([...new Set(found.map(({ id }) => id))].sort()).toEqual([
-    ...["Apart", "BusyLoop", "Descriptors", "OneAddress", "Unstarted"],
+    ...["PeerUnreachable", "EventLoopLag", "FileDescriptorsLow", "DuplicateClientUrl", "MemberUnstarted"],
   ]);
-  const apart = found.find(({ id }) => id === "Apart")!;
+  const apart = found.find(({ id }) => id === "PeerUnreachable")!;
   expect([one, other]).toContain(apart.member);
   for (const { text } of found) expect(lines.filter((line) => line === text)).toHaveLength(1);
 

@@ -124,7 +124,7 @@ describe("a write of a registered client", () => {
     // Of an entry that exists, and registers nobody.
     for (const id of [1, 99]) {
       expect(pair.apply(put("b"), of(id, 1))).toEqual({
-        code: "CLIENT_EXPIRED",
+        code: "CLIENT_SESSION_EXPIRED",
         outcome: "rejected",
         details: { clientId: id },
       });
@@ -140,10 +140,10 @@ describe("a write of a registered client", () => {
     const after = pair.revision();
     pair.restart();
     for (const sequence of [1, 4]) {
-      expect(pair.apply(put("b"), of(client, sequence, 1))).toMatchObject({ code: "SEQUENCE_SETTLED" });
+      expect(pair.apply(put("b"), of(client, sequence, 1))).toMatchObject({ code: "DUPLICATE_SEQUENCE" });
     }
     // Its own number is acknowledged with it: it cannot be meant.
-    expect(pair.apply(put("b"), of(client, 6, 7))).toMatchObject({ code: "SEQUENCE_SETTLED" });
+    expect(pair.apply(put("b"), of(client, 6, 7))).toMatchObject({ code: "DUPLICATE_SEQUENCE" });
     expect(pair.revision()).toBe(after);
     expect(pair.first.machine.metrics.clientSessions.operations).toBe(0);
   });
@@ -161,7 +161,7 @@ describe("a write of a registered client", () => {
     const client = pair.register();
     for (let sequence = 1; sequence <= INFLIGHT_WRITES_MAX; sequence++) pair.apply(put("a"), of(client, sequence));
     expect(pair.apply(put("b"), of(client, INFLIGHT_WRITES_MAX + 1))).toEqual({
-      code: "TOO_MANY_OPEN_WRITES",
+      code: "TOO_MANY_INFLIGHT_WRITES",
       outcome: "rejected",
       details: { clientId: client, sequence: INFLIGHT_WRITES_MAX + 1, lowest: 1 },
     });
@@ -215,7 +215,7 @@ describe("a write of a registered client", () => {
 });
 
 describe("a result that is too long to keep", () => {
-  const notKept = (at: number): object => ({ code: "RESULT_NOT_KEPT", outcome: "applied", details: { revision: at } });
+  const notKept = (at: number): object => ({ code: "RESULT_EVICTED", outcome: "applied", details: { revision: at } });
 
   test(`up to ${RESULT_BYTES_MAX} bytes it is kept, and beyond it is not`, () => {
     const lengthOf = (pair: Pair): number => pair.first.machine.metrics.clientSessions.resultBytes;
@@ -292,7 +292,7 @@ describe("expiry", () => {
     pair.apply({ kind: "clientExpire", term: term(1), clients: [{ id: client, lastSequence: 4 }] });
     pair.restart();
     expect(pair.first.machine.metrics.clientSessions).toMatchObject({ clients: 0, operations: 0 });
-    expect(pair.apply(put("a"), of(client, 4))).toMatchObject({ code: "CLIENT_EXPIRED" });
+    expect(pair.apply(put("a"), of(client, 4))).toMatchObject({ code: "CLIENT_SESSION_EXPIRED" });
     expect(pair.revision()).toBe(2);
     expect([...pair.second.state.records.keys()].filter((key) => key[0] === "\x05")).toEqual([]);
   });
@@ -311,7 +311,7 @@ describe("expiry", () => {
     pair.apply(put("a"), of(busy, 1));
     const clients = [silent, busy, 99].map((id) => ({ id, lastSequence: 0 }));
     pair.apply({ kind: "clientExpire", term: term(1), clients });
-    expect(pair.apply(put("a"), of(silent, 1))).toMatchObject({ code: "CLIENT_EXPIRED" });
+    expect(pair.apply(put("a"), of(silent, 1))).toMatchObject({ code: "CLIENT_SESSION_EXPIRED" });
     expect(pair.apply(put("a"), of(busy, 1))).toMatchObject({ kind: "put", revision: 2 });
   });
 
@@ -411,20 +411,20 @@ class Model {
     size: number,
   ): string {
     const client = this.clients.find(({ id }) => id === clientId);
-    if (client === undefined) return "CLIENT_EXPIRED";
+    if (client === undefined) return "CLIENT_SESSION_EXPIRED";
     client.lastIndex = index;
     client.lastSequence = Math.max(client.lastSequence, sequence);
     client.lowest = Math.max(client.lowest, lowestUnacknowledged);
     client.operations = client.operations.filter((each) => each.sequence >= client.lowest);
-    if (sequence < client.lowest) return "SEQUENCE_SETTLED";
+    if (sequence < client.lowest) return "DUPLICATE_SEQUENCE";
     const known = client.operations.find((each) => each.sequence === sequence);
     if (known !== undefined) return known.answer;
-    if (sequence >= client.lowest + INFLIGHT_WRITES_MAX) return "TOO_MANY_OPEN_WRITES";
+    if (sequence >= client.lowest + INFLIGHT_WRITES_MAX) return "TOO_MANY_INFLIGHT_WRITES";
     const kept = size <= RESULT_BYTES_MAX;
     client.operations.push({
       sequence,
       index,
-      answer: kept ? answer : `RESULT_NOT_KEPT ${index}`,
+      answer: kept ? answer : `RESULT_EVICTED ${index}`,
       bytes: kept ? size : 0,
     });
     this.#bound();
@@ -448,7 +448,7 @@ class Model {
       if (this.resultBytes() <= SMALL.resultBytes) break;
       if (operation.bytes === 0) continue;
       operation.bytes = 0;
-      operation.answer = `RESULT_NOT_KEPT ${operation.index}`;
+      operation.answer = `RESULT_EVICTED ${operation.index}`;
     }
     this.clients.sort((a, b) => a.lastIndex - b.lastIndex);
     while (this.clients.length > SMALL.clients || this.operations().length > SMALL.operations) {
@@ -485,7 +485,7 @@ class Subject {
       if (result !== undefined) known = textOf(result);
     } catch (error) {
       if (!StoreError.is(error)) throw error;
-      known = error.code === "RESULT_NOT_KEPT" ? `${error.code} ${error.details.revision}` : error.code;
+      known = error.code === "RESULT_EVICTED" ? `${error.code} ${error.details.revision}` : error.code;
     }
     this.clientSessions.applied(
       envelope,
@@ -649,7 +649,7 @@ describe("bounds", () => {
       subject.write(3 + i, operation, { kind: "result", size }),
     );
     expect(subject.clientSessions.metrics.resultBytes).toBeLessThanOrEqual(SMALL.resultBytes);
-    expect(subject.write(9, of(1, 1), { kind: "put" })).toBe("RESULT_NOT_KEPT 3");
+    expect(subject.write(9, of(1, 1), { kind: "put" })).toBe("RESULT_EVICTED 3");
     expect(subject.write(10, of(2, 1), { kind: "put" })).toBe(results[1]!.replace("fresh ", ""));
     expect(subject.write(11, of(1, 2), { kind: "put" })).toBe(results[2]!.replace("fresh ", ""));
   });
@@ -666,7 +666,7 @@ describe("bounds", () => {
     subject.restart();
     subject.write(6, of(1, 2), { kind: "result", size }, { index: 4, position: 0 });
     const forms = [of(2, 1), of(1, 1)].map((operation) => subject.write(7, operation, { kind: "put" }));
-    expect(forms).toEqual(["RESULT_NOT_KEPT 3", "put 4 150"]);
+    expect(forms).toEqual(["RESULT_EVICTED 3", "put 4 150"]);
   });
 
   test("one client too many, and the one that was silent for longest is forgotten", () => {
@@ -674,7 +674,7 @@ describe("bounds", () => {
     for (const index of [1, 2, 3]) subject.clientSessions.register(index, 0);
     subject.write(4, of(1, 1), { kind: "put" });
     subject.clientSessions.register(5, 0);
-    expect(subject.write(6, of(2, 1), { kind: "put" })).toBe("CLIENT_EXPIRED");
+    expect(subject.write(6, of(2, 1), { kind: "put" })).toBe("CLIENT_SESSION_EXPIRED");
     expect(subject.write(7, of(1, 1), { kind: "put" })).toBe("put 4 ");
   });
 

@@ -117,7 +117,7 @@ describe("a write that is repeated", () => {
     expect(cluster.by(cluster.ann, put("a1", { prevKv: true }), once(client))).toBe("OK");
     expect(cluster.machine.revision).toBe(2);
     // He guesses the number of her client, and asks for something that he may do.
-    expect(cluster.by(cluster.ben, put("b1"), once(client))).toBe("CLIENT_EXPIRED");
+    expect(cluster.by(cluster.ben, put("b1"), once(client))).toBe("CLIENT_SESSION_EXPIRED");
   });
 
   test("is answered though another user has claimed to confirm all writes of the client", () => {
@@ -125,7 +125,7 @@ describe("a write that is repeated", () => {
     const client = registered(cluster, cluster.ann);
     cluster.by(cluster.ann, put("a1"), once(client));
     const theft = { clientId: client, sequence: 1_000, lowestUnacknowledged: 1_000 };
-    expect(cluster.by(cluster.ben, put("b1"), theft)).toBe("CLIENT_EXPIRED");
+    expect(cluster.by(cluster.ben, put("b1"), theft)).toBe("CLIENT_SESSION_EXPIRED");
     expect(cluster.by(cluster.ann, put("a1"), once(client))).toBe("OK");
     expect(cluster.machine.revision).toBe(2);
   });

@@ -109,7 +109,7 @@ describe("one port", () => {
     const { port } = await listen({ onRequest, isOurHost: (host) => host === "db.example" });
     const read = (host: string): Promise<string> =>
       raw(port, `GET /other HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`);
-    expect(await read(`evil.example:${port}`)).toMatch(/^HTTP\/1.1 403 .*--advertise-client-url/s);
+    expect(await read(`evil.example:${port}`)).toMatch(/^HTTP\/1.1 403 .*--advertise-client-urls/s);
     expect(asked).toEqual([]);
     expect(await read("db.example")).toMatch(/^HTTP\/1.1 200 /);
   });
