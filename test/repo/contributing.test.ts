@@ -69,16 +69,16 @@ import { mayRead } from "./required-permissions.ts";
 import type { OfKind, Requests } from "./requests.ts";
 import type { Handlers } from "../server/services/handlers.ts";
 
-const question = { changes: "nothing", adds: 0, asksLeader: true, byLearner: false, waits: false, page: "read" } as const;
-const { byLearner, ...unruled } = question;
-const { adds, ...free } = question;
-export const used = [text, byLearner, adds];
+const readOnly = { changes: "nothing", adds: 0, needsLeader: true, allowedOnLearner: false, waits: false, ui: "read" } as const;
+const { allowedOnLearner, ...unruled } = readOnly;
+const { adds, ...free } = readOnly;
+export const used = [text, allowedOnLearner, adds];
 export const whole: RequestKind<OfKind<Requests, "usage">> = ${row};
 ${without("withoutField", ", rangeEnd: optional(rangeEnd)")}
 ${without("withoutKey", "{ key,", "{ key: text,")}
-${without("withoutLearnerRule", "...question", "...unruled")}
-${without("withoutBytes", "...question", "...free")}
-${without("withoutRight", ", needs: { of: mayRead }")}
+${without("withoutLearnerRule", "...readOnly", "...unruled")}
+${without("withoutBytes", "...readOnly", "...free")}
+${without("withoutPermission", ", requires: { of: mayRead }")}
 // @ts-expect-error
 export const withoutHandler: Handlers = {} as Omit<Handlers, "usage">;
 `;
@@ -101,7 +101,7 @@ afterAll(() => rmSync(copy, { recursive: true, force: true }));
 test.each([
   ["Add a request that reads", 6],
   ["Add a request that writes", 7],
-  ["Add a figure", 2],
+  ["Add a metric", 2],
   ["Add a field", 2],
 ])("%s: at most %d files", (title, most) => {
   const recipe = readFileSync("CONTRIBUTING.md", "utf8").split(`\n## ${title}\n`)[1]!.split("\n## ")[0]!;
