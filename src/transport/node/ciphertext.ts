@@ -1,7 +1,7 @@
 /**
  * Stands between a TCP socket and TLS, so that a `ReadThrottle` can limit what is decrypted. Otherwise Node.js reads the
  * socket itself, and decrypts all that has arrived on all sockets in one turn of the event loop
- * (docs/internals/decisions/0040-tls-reads-through-a-stream.md).
+ * (docs/internals/decisions/0040-tls-read-throttling.md).
  */
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
