@@ -127,7 +127,7 @@ async function putAgain(client: Client, error: StoreError): Promise<void> {
   expect((await client.get("a")).kvs.map((kv) => [kv.text(), kv.version])).toEqual([["1", 1]]);
 }
 
-const OUTCOME = "After `rejected`, send the request again. After `unknown`, read the data first";
+const OUTCOME = "After `rejected`, retry. After `unknown`, read the data first";
 const KEY = encodeUtf8("a");
 const put = (value: Uint8Array = encodeUtf8("1")): Request => ({ kind: "put", key: KEY, value, prevKv: true });
 const learner = (name: string): Request => ({ kind: "memberAdd", peerUrls: [`ws://${name}:7401`], isLearner: true });
@@ -181,7 +181,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
   },
   MEMBER_NOT_ENOUGH_STARTED: {
-    advice: "Start the members that you have added already, then try again",
+    advice: "Start the members that you have added already, then retry",
     provoke: async (at) => {
       alone = await at.open("alone");
       await alone.handle(voter("second"), { timeoutMs: 5_000 });
@@ -199,7 +199,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
   },
   MEMBER_EXISTS: {
-    advice: "Try again: each new member gets a random id",
+    advice: "Retry: each new member gets a random id",
     provoke: async (at) => {
       isStuck = false;
       alone = await at.open("alone", {}, (world) => stuckChance(world, () => isStuck));
@@ -282,7 +282,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     follow: async (at, error) => putAgain(await at.client(), error),
   },
   LEADER_TRANSFER_TIMEOUT: {
-    advice: "Look at which member leads (`quorate status`), then try again",
+    advice: "Check which member leads (`quorate status`), then retry",
     provoke: async (at) => {
       const [target] = at.followers;
       at.cluster.pause(target!, true);
@@ -299,7 +299,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
   },
   TOO_MANY_REQUESTS: {
-    advice: "Wait for answers before you send more",
+    advice: "wait for responses before you send more",
     provoke: async (at) => {
       const { clock, log, network } = at.world.host("eager").boot();
       const connection = await network.dial(SimulatedCluster.clientUrl("n1"), {
@@ -410,7 +410,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
   },
   DISK_FAILED: {
-    advice: "The member ends. Look at its disk, then start it again",
+    advice: "The member exits. Check its disk, then start it again",
     provoke: async (at) => {
       const server = await at.open("alone");
       at.world.host("alone").disk.failNextWrite("DISK_FAILED", "wal");
@@ -423,7 +423,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
   },
   DISK_FULL: {
-    advice: "The member ends. Make room on its disk, then start it again",
+    advice: "The member exits. Free space on its disk, then start it again",
     provoke: async (at) => {
       const server = await at.open("alone");
       at.world.host("alone").disk.fillUp(0);
@@ -451,7 +451,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     follow: async (at) => at.call(put(), nth(await registered(at), 3, 2)),
   },
   TOO_MANY_INFLIGHT_WRITES: {
-    advice: "Wait for the answer to the oldest write, or register again",
+    advice: "Wait for the response to the oldest write, or register again",
     provoke: async (at) => at.call(put(), nth(await registered(at), 5_000, 1)),
     follow: async (at) => {
       await at.call(put(), nth(await registered(at), 5_000, 5_000));

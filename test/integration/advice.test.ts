@@ -348,7 +348,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
     },
   },
   UNAVAILABLE: {
-    advice: "After `rejected`, send the request again",
+    advice: "After `rejected`, retry",
     provoke: async () => {
       await using client = await connect({ endpoints: ["127.0.0.1:1"], dialTimeoutMs: 200 });
       return await client.put("a", "1");
@@ -396,7 +396,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
     },
   },
   MEMBER_LEARNER_NOT_READY: {
-    advice: "Wait until the learner has caught up, then try again",
+    advice: "Wait until the learner has caught up, then retry",
     provoke: async ({ client, second }) => {
       const { member } = await client.members.add([second.url], { isLearner: true });
       second.id = member!.id;
@@ -475,12 +475,12 @@ const USERS: Partial<Record<ErrorCode, Walk<Place>>> = {
     },
   },
   USER_EXISTS: {
-    advice: "Take another name",
+    advice: "Choose another name",
     provoke: ({ client }) => client.request({ kind: "userAdd", name: "root", password: "other" }),
     follow: ({ client }) => client.request({ kind: "userAdd", name: "shop", password: "other" }),
   },
   USER_NOT_FOUND: {
-    advice: "capital letters count",
+    advice: "case-sensitive",
     provoke: ({ client }) => client.request({ kind: "userGet", name: "Shop" }),
     follow: ({ client }) => client.request({ kind: "userGet", name: "shop" }),
   },
