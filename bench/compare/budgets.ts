@@ -4,6 +4,7 @@ import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
 import { SERVING } from "./kubernetes.ts";
+import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { MEMORY_CASE } from "./memory.ts";
 import { PIPE } from "./upper-bound.ts";
@@ -49,6 +50,9 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
   for (const clients of ["100 clients", "1,000 clients"]) {
     add(`put 256 B, ${clients}: ops/s`, ratio("put", clients, "opsPerSecond"), "x etcd", ">=", 5);
     add(`put 256 B, ${clients}: p99`, ratio("put", clients, "p99Ms"), "x etcd", "<=", 0.5);
+  }
+  for (const name of LARGE_RANGE_CASES) {
+    add(`a large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
   }
   add("linearizable get, 100 clients: ops/s", ratio("get", "100 clients", "opsPerSecond"), "x etcd", ">=", 10);
   for (const [name, figure, sign, bound] of [

@@ -24,6 +24,7 @@ import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
 import { growth } from "./growth.ts";
 import { kubernetes } from "./kubernetes.ts";
+import { largeRange } from "./large-range.ts";
 import { loadQuestions } from "./loads.ts";
 import { memory } from "./memory.ts";
 import { nodes } from "./nodes.ts";
@@ -42,6 +43,7 @@ const QUESTIONS: readonly Question[] = [
   failOver,
   nodes,
   growth,
+  largeRange,
 ];
 
 const { values } = flags({

@@ -7,6 +7,10 @@
  * their marks are equal.
  *
  *    shared "/registry/pods/web-"    names "/registry/pods/web-17" "/registry/pods/web-2"    marks of "17" "2"
+ *
+ * Each node also counts its live keys, so that a range can count or skip a whole subtree without visiting it. The
+ * count is valid for reads at every revision since a key in the subtree was last created or deleted. A put over a live
+ * key changes no count, and so does not touch the tree.
  */
 import { compareBytes, concatBytes, EMPTY } from "../base/bytes.ts";
 import type { KeyRecords } from "./key-records.ts";
@@ -30,7 +34,20 @@ const LONG_NAME = 1_000;
 const DIGITS = 5;
 const BASE = 257;
 
-class Leaf {
+/** What a node knows of all keys in its subtree. */
+class Subtree {
+  /** The number of keys whose newest record is not a tombstone. */
+  live = 0;
+  /** No key was created or deleted after this revision. */
+  liveSince = 0;
+
+  changeLive(delta: number, revision: number): void {
+    this.live += delta;
+    if (revision > this.liveSince) this.liveSince = revision;
+  }
+}
+
+class Leaf extends Subtree {
   /** The common prefix of all names in the leaf. */
   shared: Uint8Array;
   readonly marks = new Float64Array(NODE_CAPACITY);
@@ -40,6 +57,7 @@ class Leaf {
   ordered = 0;
 
   constructor(shared: Uint8Array) {
+    super();
     this.shared = shared;
   }
 
@@ -61,19 +79,23 @@ class Leaf {
   }
 
   /** Moves the keys from index `cut` on into a new leaf. */
-  split(cut: number): Leaf {
+  split(cut: number, records: KeyRecords): Leaf {
     const upper = new Leaf(this.shared);
     upper.keys.set(this.keys.subarray(cut, this.count));
     upper.marks.set(this.marks.subarray(cut, this.count));
     upper.count = this.count - cut;
     upper.ordered = Math.max(0, this.ordered - cut);
+    let moved = upper.count;
+    if (this.live < this.count) moved = upper.keys.subarray(0, moved).filter((key) => records.isLive(key)).length;
+    upper.changeLive(moved, this.liveSince);
+    this.live -= moved;
     this.count = cut;
     this.ordered = Math.min(this.ordered, cut);
     return upper;
   }
 }
 
-class InnerNode {
+class InnerNode extends Subtree {
   /** The common prefix of all bounds. */
   shared: Uint8Array = EMPTY;
   marks: number[] = [];
@@ -82,8 +104,10 @@ class InnerNode {
   readonly children: TreeNode[];
 
   constructor(bounds: Uint8Array[], children: TreeNode[]) {
+    super();
     this.bounds = bounds;
     this.children = children;
+    for (const { live, liveSince } of children) this.changeLive(live, liveSince);
     this.mark();
   }
 
@@ -108,6 +132,17 @@ interface Split {
   readonly node: TreeNode;
 }
 
+/** One step of a range scan: the keys that it has found so far, and which subtrees it may skip. */
+interface Scan {
+  readonly max: number;
+  /** Subtrees without a live key at this revision are skipped. -1 skips none. */
+  readonly liveAt: number;
+  /** Also skip subtrees whose live keys are all in the range, and add these to `counted`. */
+  readonly isCounting: boolean;
+  readonly keys: number[];
+  counted: number;
+}
+
 export class BTree {
   readonly #records: KeyRecords;
   #root: TreeNode = new Leaf(EMPTY);
@@ -116,29 +151,60 @@ export class BTree {
     this.#records = records;
   }
 
-  insert(key: number, name: Uint8Array): void {
-    const upper = this.#insert(this.#root, key, name);
+  /** The key must have its first record, whose revision is `main`. */
+  insert(key: number, main: number): void {
+    const records = this.#records;
+    const upper = this.#insert(this.#root, key, records.nameOf(key), records.isLive(key) ? 1 : 0, main);
     if (upper !== undefined) this.#root = new InnerNode([upper.bound], [this.#root, upper.node]);
   }
 
-  remove(key: number, name: Uint8Array): void {
-    if (this.#remove(this.#root, key, name)) this.#root = new Leaf(EMPTY);
+  /** Call this when a key of the tree is deleted (`delta` -1) or created again (1), at revision `main`. */
+  changeLive(key: number, delta: 1 | -1, main: number): void {
+    const name = this.#records.nameOf(key);
+    for (let node = this.#root; ; node = node.children[node.childOf(name)]!) {
+      node.changeLive(delta, main);
+      if (node instanceof Leaf) return;
+    }
   }
 
-  /** At most `max` keys of [low, high), ascending. Without `high`, up to the last key. */
-  page(low: Uint8Array, high: Uint8Array | undefined, max: number): number[] {
-    const page: number[] = [];
-    this.#collect(this.#root, low, high, max, page);
-    return page;
+  remove(key: number): void {
+    if (this.#records.isLive(key)) this.changeLive(key, -1, 0);
+    if (this.#remove(this.#root, key, this.#records.nameOf(key))) this.#root = new Leaf(EMPTY);
   }
 
-  #insert(node: TreeNode, key: number, name: Uint8Array): Split | undefined {
+  /**
+   * At most `max` keys of [low, high), ascending. Without `high`, up to the last key. With `liveAt`, it may leave out
+   * keys that are not live at that revision.
+   */
+  page(low: Uint8Array, high: Uint8Array | undefined, max: number, liveAt: number = -1): number[] {
+    const scan: Scan = { max, liveAt, isCounting: false, keys: [], counted: 0 };
+    this.#collect(this.#root, low, high, scan);
+    return scan.keys;
+  }
+
+  /**
+   * Like `page`, but it also leaves out live keys, as many as it can count without visiting them. If it returns `max`
+   * keys, `counted` covers the range only up to the last of them.
+   */
+  countPage(
+    low: Uint8Array,
+    high: Uint8Array | undefined,
+    max: number,
+    liveAt: number,
+  ): Pick<Scan, "keys" | "counted"> {
+    const scan: Scan = { max, liveAt, isCounting: true, keys: [], counted: 0 };
+    this.#collect(this.#root, low, high, scan);
+    return scan;
+  }
+
+  #insert(node: TreeNode, key: number, name: Uint8Array, live: number, main: number): Split | undefined {
+    node.changeLive(live, main);
     if (node instanceof Leaf) {
       this.#append(node, key, name);
       return node.count < NODE_CAPACITY ? undefined : this.#splitLeaf(node);
     }
     const at = node.childOf(name);
-    const upper = this.#insert(node.children[at]!, key, name);
+    const upper = this.#insert(node.children[at]!, key, name, live, main);
     if (upper === undefined) return undefined;
     const { shared, marks, bounds, children } = node;
     bounds.splice(at, 0, upper.bound);
@@ -169,7 +235,7 @@ export class BTree {
     // The keys arrived in ascending order, so more will probably follow. Leave this leaf full.
     if (leaf.ordered === NODE_CAPACITY) {
       const bound = this.#records.nameOf(keys[last]!);
-      return { bound, node: leaf.split(last) };
+      return { bound, node: leaf.split(last, this.#records) };
     }
     if (NODE_CAPACITY - leaf.ordered > INSERTION_SORT_MAX) {
       sortByMarks(leaf);
@@ -178,11 +244,11 @@ export class BTree {
     const cut = splitPointOf(marks);
     if (cut !== undefined) {
       const bound = boundBetween(leaf.shared, marks[cut - 1]!, marks[cut]!);
-      return { bound, node: leaf.split(cut) };
+      return { bound, node: leaf.split(cut, this.#records) };
     }
     // At least half of the names have the same mark. Sort by name, and then compute marks from later bytes.
     this.#sort(leaf);
-    const node = leaf.split(NODE_CAPACITY / 2);
+    const node = leaf.split(NODE_CAPACITY / 2, this.#records);
     for (const one of [leaf, node]) {
       const first = this.#records.nameOf(one.keys[0]!);
       this.#mark(one, sharedBytes(first, this.#records.nameOf(one.keys[one.count - 1]!)));
@@ -213,24 +279,25 @@ export class BTree {
     return node.children.length === 0;
   }
 
-  #collect(
-    node: TreeNode,
-    low: Uint8Array | undefined,
-    high: Uint8Array | undefined,
-    max: number,
-    page: number[],
-  ): void {
+  /** `low` and `high` are undefined if the range does not end within `node` on that side. */
+  #collect(node: TreeNode, low: Uint8Array | undefined, high: Uint8Array | undefined, scan: Scan): void {
+    const { keys, max } = scan;
+    const isCounted = scan.isCounting && low === undefined && high === undefined;
+    if (node.liveSince <= scan.liveAt && (node.live === 0 || isCounted)) {
+      scan.counted += node.live;
+      return;
+    }
     if (node instanceof Leaf) {
       this.#sort(node);
       const from = low === undefined ? 0 : this.#lowerBound(node, low);
       const to = high === undefined ? node.count : this.#lowerBound(node, high);
-      for (let i = from; i < to && page.length < max; i++) page.push(node.keys[i]!);
+      for (let i = from; i < to && keys.length < max; i++) keys.push(node.keys[i]!);
       return;
     }
     const from = low === undefined ? 0 : node.childOf(low);
     const to = high === undefined ? node.bounds.length : node.childOf(high);
-    for (let i = from; i <= to && page.length < max; i++) {
-      this.#collect(node.children[i]!, i === from ? low : undefined, i === to ? high : undefined, max, page);
+    for (let i = from; i <= to && keys.length < max; i++) {
+      this.#collect(node.children[i]!, i === from ? low : undefined, i === to ? high : undefined, scan);
     }
   }
 
@@ -269,6 +336,7 @@ function splitInner(inner: InnerNode): Split {
   const node = new InnerNode(bounds.splice(cut + 1), children.splice(cut + 1));
   const bound = bounds.pop()!;
   inner.mark();
+  inner.live -= node.live;
   return { bound, node };
 }
 

@@ -60,7 +60,7 @@ export function* listChildren(
   for (const { low, high } of spans) {
     for (let from: string | undefined = low; !more && from !== undefined && from < high; from = next) {
       next = undefined;
-      yield* store.walk({ single: false, low: from, high }, budget, visit);
+      yield* store.walk({ single: false, low: from, high }, budget, visit, at);
     }
   }
   return { kind: "children", revision: current, entries, more };

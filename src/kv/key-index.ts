@@ -9,11 +9,16 @@
  * There is never a full rehash: the table grows by one bucket with each new number (linear hashing).
  */
 import { HalfSipHash } from "../base/half-sip-hash.ts";
+import { following } from "../protocol/range.ts";
 import { BTree } from "./btree.ts";
 import { Column, KeyRecords } from "./key-records.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 
 /** `find` returns this if no key has the name. */
 export const NO_KEY = 0;
+
+/** More than a leaf holds. A count that resumes within a leaf then gets past it, to subtrees that it need not visit. */
+const COUNT_PAGE = 512;
 
 export class KeyIndex extends KeyRecords {
   readonly #hash: HalfSipHash;
@@ -61,12 +66,27 @@ export class KeyIndex extends KeyRecords {
     this.#link(key, this.#bucketOf(hash));
     this.size += 1;
     this.open(key, name);
-    this.#tree.insert(key, name);
     return key;
   }
 
+  override append(
+    key: number,
+    main: number,
+    sub: number,
+    create: number,
+    version: number,
+    bytes: number,
+    isLeased: boolean = false,
+  ): void {
+    const isNew = this.countOf(key) === 0;
+    const wasLive = !isNew && this.isLive(key);
+    super.append(key, main, sub, create, version, bytes, isLeased);
+    if (isNew) this.#tree.insert(key, main);
+    else if (wasLive !== (version !== 0)) this.#tree.changeLive(key, wasLive ? -1 : 1, main);
+  }
+
   remove(key: number): void {
-    this.#tree.remove(key, this.nameOf(key));
+    this.#tree.remove(key);
     const bucket = this.#bucketOf(this.#hashes.get(key));
     const next = this.#next.get(key);
     let before = this.#first.get(bucket);
@@ -81,14 +101,25 @@ export class KeyIndex extends KeyRecords {
     this.size -= 1;
   }
 
-  /** At most `max` keys of [low, high), ascending. Without `high`, up to the last key. */
-  page(low: Uint8Array, high: Uint8Array | undefined, max: number): number[] {
-    return this.#tree.page(low, high, max);
+  /** See `BTree.page`. */
+  page(low: Uint8Array, high: Uint8Array | undefined, max: number, liveAt?: number): number[] {
+    return this.#tree.page(low, high, max, liveAt);
   }
 
-  /** Whether the key currently exists. */
-  isLive(key: number): boolean {
-    return this.versionOf(key, this.countOf(key) - 1) !== 0;
+  /**
+   * Counts the keys of [low, high) that are live at revision `at`. It visits the two leaves at the ends of the range,
+   * and the leaves in which a key was created or deleted after `at`. Keys may be added and removed between slices.
+   */
+  *countLive(low: Uint8Array, high: Uint8Array | undefined, at: number, budget: Budget): Slices<number> {
+    for (let count = 0; ; ) {
+      const { keys, counted } = this.#tree.countPage(low, high, COUNT_PAGE, at);
+      count += counted;
+      for (const key of keys) if (this.findLive(key, at) >= 0) count += 1;
+      budget.left -= keys.length + 1;
+      if (keys.length < COUNT_PAGE) return count;
+      low = following(this.nameOf(keys.at(-1)!));
+      if (budget.left <= 0) yield;
+    }
   }
 
   /** The newest record, or tombstone, at or below main revision `at`; -1 if there is none. */

@@ -135,6 +135,11 @@ export class KeyRecords {
     return this.#wide(key, record, VERSION);
   }
 
+  /** Whether the key currently exists. */
+  isLive(key: number): boolean {
+    return this.versionOf(key, this.countOf(key) - 1) !== 0;
+  }
+
   /** The length of the stored record, so that a compaction need not read it. */
   bytesOf(key: number, record: number): number {
     return this.#word(key, record, BYTES);

@@ -42,7 +42,7 @@ export interface RecordStore {
 
 /** Finds the keys of a span, like `Store.walk`. It may leave out keys that are not live for its caller. */
 export interface KeyWalker {
-  walk(span: Span, budget: Budget, visit: (key: number) => unknown): Slices<void>;
+  walk(span: Span, budget: Budget, visit: (key: number) => unknown, liveAt?: number): Slices<void>;
 }
 
 export interface StoreState {
@@ -194,7 +194,7 @@ export class Store {
   ): Slices<number> {
     const keys = this.keys;
     let deleted = 0;
-    yield* walker.walk(span, budget, (key) => {
+    const visit = (key: number): void => {
       if (!keys.isLive(key)) return;
       if (previous !== undefined && resultLimit.wanted) {
         const newest = keys.countOf(key) - 1;
@@ -205,7 +205,8 @@ export class Store {
       this.delete(key, false);
       deleted += 1;
       budget.left -= 1;
-    });
+    };
+    yield* walker.walk(span, budget, visit, Infinity);
     return deleted;
   }
 
@@ -235,9 +236,9 @@ export class Store {
 
   /**
    * Visits every key of the span that has a record, ascending, until `visit` returns false. Keys may be added and
-   * removed between slices.
+   * removed between slices. With `liveAt`, it may skip keys that are not live at that revision.
    */
-  *walk(span: Span, budget: Budget, visit: (key: number) => unknown): Slices<void> {
+  *walk(span: Span, budget: Budget, visit: (key: number) => unknown, liveAt?: number): Slices<void> {
     const keys = this.keys;
     let low = fromByteString(span.low);
     if (span.single) {
@@ -249,7 +250,7 @@ export class Store {
     const high = endOf(span);
     for (;;) {
       const max = Math.max(1, Math.min(PAGE, budget.left));
-      const page = keys.page(low, high, max);
+      const page = keys.page(low, high, max, liveAt);
       budget.left -= page.length + 1;
       let last: number | undefined;
       for (const key of page) {
@@ -353,16 +354,25 @@ export class Store {
     let count = 0;
     let kept = 0;
     let bytes = 0;
-    yield* walker.walk(span, budget, (key) => {
+    /** The last key that was visited, if the keys after it are only counted. */
+    let last: Uint8Array | undefined;
+    const visit = (key: number): boolean => {
       const record = keys.findLive(key, at);
       if (record < 0) return true;
       count += 1;
-      if (countOnly || keep?.(key, record) === false) return true;
-      kept += 1;
-      if (kept > most) {
-        if (pageBytes === undefined) return true;
-        // This key starts the next page. Stop here, so that each page does not scan all remaining keys.
-        count -= 1;
+      if (!countOnly) {
+        if (keep?.(key, record) === false) return true;
+        kept += 1;
+      }
+      if (countOnly || kept > most) {
+        if (!countOnly && pageBytes !== undefined) {
+          // This key starts the next page, and a page counts only its own keys.
+          count -= 1;
+          return false;
+        }
+        // A transaction's walker has cached the live keys, which bounds the work of many ranges at an old revision.
+        if (walker !== this) return true;
+        last = keys.nameOf(key);
         return false;
       }
       if (pageBytes !== undefined) {
@@ -382,7 +392,9 @@ export class Store {
       resultLimit.heldBytes += RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
       found.push({ rank: rank(key, record), main, sub, kv });
       return true;
-    });
+    };
+    yield* walker.walk(span, budget, visit, at);
+    if (last !== undefined) count += yield* keys.countLive(following(last), endOf(span), at, budget);
     const more = kept > (isInOrder ? most : limit);
     if (packed !== undefined) return new PackedRange(current, packed, more, count);
     const sign = order === "descend" ? -1 : 1;

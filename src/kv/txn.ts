@@ -106,7 +106,7 @@ function* holds(store: Store, compare: Compare, at: number, budget: Budget, walk
     all = satisfied(compare, difference(store, compare, key, record, budget));
     return all;
   };
-  yield* walker.walk(spanOf(compare.key, compare.rangeEnd), budget, visit);
+  yield* walker.walk(spanOf(compare.key, compare.rangeEnd), budget, visit, at);
   // A missing key compares as if all its numbers were 0. No condition on its value holds, not even "not equal".
   if (keys === 0) return compare.target !== "value" && satisfied(compare, differenceFromAbsent(compare));
   return all;

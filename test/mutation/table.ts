@@ -564,6 +564,18 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "holds thousands of keys" },
   },
   {
+    id: "k-count-ignores-revision",
+    what: "a read at an old revision uses a subtree's count of live keys, although keys in it were deleted since",
+    edits: [{ in: "BTree.#collect", find: "node.liveSince <= scan.liveAt", replace: "scan.liveAt >= 0" }],
+    probe: { kind: "rule", file: "test/unit/kv/live-counts.test.ts", name: "a count is that of its revision" },
+  },
+  {
+    id: "k-split-counts-deleted",
+    what: "after a leaf splits, its deleted keys count as live",
+    edits: [{ in: "Leaf.split", find: "this.live < this.count", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/kv/live-counts.test.ts", name: "counts and pages agree" },
+  },
+  {
     id: "s-needed-segment-removed",
     what: "a segment of the log is removed although its last record is still needed",
     edits: [{ in: "Segments.mayRelease", find: ".last < oldest", replace: ".last <= oldest" }],
