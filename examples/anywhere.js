@@ -1,6 +1,6 @@
 /**
- * Runs as it is in a browser, Deno and Bun. Start it several times: one visitor works, all follow the same configuration, and each sees who is
- * there. In a browser, list the page's origin in the member's `--allowed-origins`.
+ * Runs unchanged in a browser, Deno and Bun. Start it several times: one visitor holds the lock, all watch the same
+ * configuration, and each sees who is online. In a browser, add the page's origin to the member's `--allowed-origins`.
  */
 import { acquireLock, ConfigWatcher, connect, putEphemeral } from "quorate/client";
 
@@ -8,7 +8,7 @@ const endpoints = globalThis.QUORATE_ENDPOINTS ?? "127.0.0.1:7400";
 const name = globalThis.VISITOR ?? `visitor ${Math.floor(Math.random() * 1000)}`;
 const client = await connect({ endpoints });
 
-async function showWhoIsThere() {
+async function showPresence() {
   const { watch } = await client.getAndWatch("example/there/", { prefix: true });
   await putEphemeral(client, `example/there/${name}`, name);
   for await (const _ of watch) {
@@ -17,7 +17,7 @@ async function showWhoIsThere() {
   }
 }
 
-async function followConfiguration() {
+async function watchConfiguration() {
   const config = await ConfigWatcher.open(client, "example/greeting", String);
   for await (const { value = "nothing" } of config.updates()) console.log(`configured: ${value}`);
 }
@@ -28,4 +28,4 @@ async function work() {
   lock.signal.onabort = work;
 }
 
-await Promise.all([showWhoIsThere(), followConfiguration(), work()]);
+await Promise.all([showPresence(), watchConfiguration(), work()]);

@@ -5,7 +5,7 @@ await using client = await connect();
 const { members } = await client.members.list();
 console.log("members:", members.length);
 
-// What hangs on the lease lives for 30 seconds, unless the lease is kept alive.
+// Keys that are attached to the lease expire after 30 seconds, unless the lease is kept alive.
 const lease = await client.lease.grant(30);
 console.log(`lease granted for ${lease.ttl} s`);
 

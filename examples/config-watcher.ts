@@ -1,4 +1,7 @@
-/** Follows one key as a typed value: `quorate put config/feature '{"enabled":true,"percentage":10,"region":"eu"}'`. */
+/**
+ * Dynamic configuration: watches one key as a typed, validated value. To change it, run
+ * `quorate put config/feature '{"enabled":true,"percentage":10,"region":"eu"}'`.
+ */
 import { ConfigWatcher, connect } from "quorate";
 import * as v from "valibot";
 

@@ -1,4 +1,4 @@
-/** One member inside a program grows to a cluster of three without stopping. Usually each has a machine of its own. */
+/** Membership changes: an embedded member grows to a cluster of three without downtime, here in one process. */
 import { setTimeout as delay } from "node:timers/promises";
 import { Node, StoreError } from "quorate";
 
@@ -14,8 +14,8 @@ for (const [name, n] of [
   ["n2", 2],
   ["n3", 4],
 ] as const) {
-  // A cluster grows one member at a time: the next may come once the last is known to be well.
-  while (!(await added(address(n + 1)))) await delay(100);
+  // Add one member at a time. The cluster rejects the next one until the previous one is healthy, so retry.
+  while (!(await tryAddMember(address(n + 1)))) await delay(100);
   const join = { endpoints: [address(0)] };
   joined.push(await Node.open({ name, listenClientUrl: address(n), listenPeerUrl: address(n + 1), join }));
   console.log(`${(await client.members.list()).members.length} members`);
@@ -26,7 +26,7 @@ const { kvs } = await joined[1]!.client().get("greeting");
 console.log(`without the first: ${kvs[0]?.text()}`);
 for (const node of joined) await node.close();
 
-async function added(peerUrl: string): Promise<boolean> {
+async function tryAddMember(peerUrl: string): Promise<boolean> {
   try {
     await client.members.add([peerUrl]);
     return true;

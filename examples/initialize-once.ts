@@ -1,4 +1,4 @@
-/** Ten processes start together; one of them initializes, the others wait until it has. */
+/** Ten processes start together. One runs the initialization, and the others wait until it is done. */
 import { fork } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { connect, initializeOnce, op } from "quorate";
@@ -18,7 +18,7 @@ if (process.send === undefined) {
 } else {
   await using client = await connect();
   await initializeOnce(client, "example/setup", async ({ isOwner }) => {
-    // Guarded: a process that was stopped in here and goes on too late writes nothing.
+    // Fencing: if this process is paused here and loses the lock, the transaction writes nothing.
     await client
       .txn()
       .if(isOwner())

@@ -1,6 +1,8 @@
-/** A small job queue on quorate, and its author's test: whatever fails, each job is done once (docs/guide/testing.md). */
+/** A job queue, tested with fault injection: each job is done exactly once (docs/guide/testing.md). */
 import { type Client, compare, op } from "quorate";
 import { FAULT_KINDS, Nemesis, SimulatedCluster } from "quorate/testing";
+
+type Claim = { id: string; fencingToken: number };
 
 class JobQueue {
   #client: Client;
@@ -12,36 +14,36 @@ class JobQueue {
   }
 
   /**
-   * Takes a job that nobody works on. If this worker dies, its lease ends, and another worker can take the job. A job
-   * that was taken ten times stays in the queue, because it may be the reason why its workers die.
+   * Claims a free job. If this worker dies, its lease expires, and another worker can claim the job. After ten
+   * attempts, a job is not claimed again: it may be a poison job that crashes its workers.
    */
-  async claim(): Promise<{ id: string; token: number } | undefined> {
+  async claim(): Promise<Claim | undefined> {
     for (const job of (await this.#client.get("jobs/", { prefix: true })).kvs) {
       const id = job.keyText().slice("jobs/".length);
       const lease = (await this.#client.lease.grant(3)).id;
-      // Each put of a key raises its version.
-      const isHarmless = compare.version(`tries/${id}`, "<", 10);
-      const free = [compare.version(`claims/${id}`, "=", 0), compare.version(`jobs/${id}`, ">", 0), isHarmless];
-      const taken = await this.#client
+      // Each put increments the version of a key, so the version counts the attempts.
+      const canRetry = compare.version(`tries/${id}`, "<", 10);
+      const free = [compare.version(`claims/${id}`, "=", 0), compare.version(`jobs/${id}`, ">", 0), canRetry];
+      const claimed = await this.#client
         .txn()
         .if(...free)
         .then(op.put(`claims/${id}`, this.#worker, { lease }), op.put(`tries/${id}`, this.#worker))
         .commit();
-      if (taken.succeeded) return { id, token: taken.header.revision };
+      if (claimed.succeeded) return { id, fencingToken: claimed.header.revision };
       await this.#client.lease.revoke(lease);
     }
     return undefined;
   }
 
-  /** `token` is the revision of the claim. Does nothing if the claim is gone, or if another worker has a newer one. */
-  async finish({ id, token }: { id: string; token: number }): Promise<boolean> {
-    const mine = compare.createRevision(`claims/${id}`, "=", token);
-    const gone = ["jobs", "claims", "tries"].map((folder) => op.delete(`${folder}/${id}`));
+  /** The fencing token is the revision of the claim. Does nothing if the claim has expired or was replaced. */
+  async finish({ id, fencingToken }: Claim): Promise<boolean> {
+    const isOwner = compare.createRevision(`claims/${id}`, "=", fencingToken);
+    const deletes = ["jobs", "claims", "tries"].map((prefix) => op.delete(`${prefix}/${id}`));
     return (
       await this.#client
         .txn()
-        .if(mine)
-        .then(...gone, op.put(`done/${id}`, this.#worker))
+        .if(isOwner)
+        .then(...deletes, op.put(`done/${id}`, this.#worker))
         .commit()
     ).succeeded;
   }
@@ -51,17 +53,17 @@ const cluster = await SimulatedCluster.open({ seed: 7 });
 const { world } = cluster;
 const admin = await cluster.client("admin");
 for (let id = 1; id <= 20; id++) await world.settle(admin.put(`jobs/${id}`, "work"));
-await world.settle(admin.put("jobs/0", "this kills its workers"));
+await world.settle(admin.put("jobs/0", "poison: no worker finishes this job"));
 
-const chance = world.random("pauses");
+const random = world.random("pauses");
 const sleep = (ms: number) => new Promise<void>((resolve) => world.clock.after(ms, resolve));
 const work = async (queue: JobQueue): Promise<never> => {
   for (;;) {
-    await sleep(100 * chance());
-    const claim = await queue.claim().catch(() => undefined); // the next turn tries again
+    await sleep(100 * random());
+    const claim = await queue.claim().catch(() => undefined); // the next iteration retries
     if (claim === undefined || claim.id === "0") continue;
     await sleep(500);
-    await queue.finish(claim).catch(() => false); // if the job is not done, another worker takes it
+    await queue.finish(claim).catch(() => false); // if the job is not done, another worker claims it
   }
 };
 for (const worker of ["w1", "w2", "w3"]) void work(new JobQueue(await cluster.client(worker), worker));

@@ -1,4 +1,4 @@
-/** `leader-election.ts NAME`: run it several times; one works at a time. Ctrl-C steps down. */
+/** Leader election. Run `leader-election.ts NAME` several times: only the leader works. On Ctrl-C it resigns. */
 import { setTimeout as delay } from "node:timers/promises";
 import { connect, type LockHandle, op, StoreError, withLeadership } from "quorate";
 
@@ -11,7 +11,7 @@ await using client = await connect();
 async function work({ isOwner, signal }: LockHandle): Promise<void> {
   console.log(`${name} leads`);
   while (!signal.aborted) {
-    // Nothing is written if another process leads by now.
+    // Fencing: the transaction writes nothing if another process has become the leader.
     const { succeeded } = await client.txn().if(isOwner()).then(op.put("example/worked", name)).commit();
     if (!succeeded) break;
     await delay(200, undefined, { signal }).catch(() => {});
@@ -21,6 +21,6 @@ async function work({ isOwner, signal }: LockHandle): Promise<void> {
 
 await withLeadership(client, "example/leader", work, { value: name, ttl: 5, signal: stop.signal }).catch(
   (error: unknown) => {
-    if (!StoreError.is(error, "CANCELLED")) throw error; // stopped while another one led
+    if (!StoreError.is(error, "CANCELLED")) throw error; // cancelled during the campaign
   },
 );

@@ -1,6 +1,6 @@
 /**
  * A shop with web servers and workers: `npx tsx examples/shop.ts web web1 8080` and `npx tsx examples/shop.ts worker worker1`.
- * Without arguments it runs its own test, in which a web server and the machine of the leader die.
+ * Without arguments it runs its own test, a deterministic simulation in which three machines crash.
  */
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
@@ -17,7 +17,7 @@ import {
 import { SimulatedCluster } from "quorate/testing";
 import * as v from "valibot";
 
-/** The test has a time of its own. */
+/** Injected, so that the test can use the simulated clock. */
 interface Time {
   now(): number;
   sleep(ms: number): Promise<void>;
@@ -26,7 +26,7 @@ interface Time {
 const Limits = v.object({ ordersPerMinute: v.number() });
 const Report = v.object({ by: v.string(), orders: v.number() });
 
-/** Takes orders, and puts them into the queue. */
+/** Accepts orders within a rate limit, and enqueues them. */
 async function openWebServer(client: Client, name: string, time: Time) {
   const limits = await ConfigWatcher.open(client, "config/limits", Limits);
   const flags = await ConfigWatcher.open(client, "flags/", v.boolean(), { prefix: true });
@@ -34,26 +34,26 @@ async function openWebServer(client: Client, name: string, time: Time) {
   let minute = -1;
   let lease!: Promise<LeaseGrantResponse>;
 
-  /** Answers with the status of the HTTP response. */
+  /** Returns the HTTP status code. */
   return async (customer: string): Promise<number> => {
     if (flags.current.get("closed")) return 503;
-    // All keys of a minute share a lease. With the option `ttl`, each put would make a lease of its own.
+    // All keys of a minute share a lease. With the option `ttl`, each put would grant its own lease.
     const now = Math.floor(time.now() / 60_000);
     if (now !== minute) {
       [minute, lease] = [now, client.lease.grant(120)];
-      lease.catch(() => (minute = -1)); // the next order tries again
+      lease.catch(() => (minute = -1)); // the next order retries
     }
-    // Each put of a key raises its version.
+    // Each put increments the version of a key, so the version counts the orders.
     const options = { lease: (await lease).id, prevKv: true };
     const { prevKv, revision } = await client.put(`rate/${customer}/${now}`, "", options);
     if ((prevKv?.version ?? 0) >= (limits.current?.ordersPerMinute ?? 1)) return 429;
-    // No other write has this revision, and later ones have higher ones. So the queue keeps the order.
+    // Revisions are unique and increase, so the keys of the queue sort in FIFO order.
     await client.put(`queue/${String(revision).padStart(16, "0")}`, customer);
     return 202;
   };
 }
 
-/** One worker at a time does the orders, and writes a report each second. If it dies, another one goes on. */
+/** The elected worker processes the orders, and writes a report each second. If it dies, another one takes over. */
 async function runWorker(client: Client, name: string, time: Time): Promise<void> {
   await withLeadership(client, "worker", async ({ isOwner, signal }) => {
     for (; !signal.aborted; await time.sleep(1_000)) {
@@ -76,26 +76,26 @@ async function test(): Promise<void> {
     now: () => world.clock.now(),
     sleep: (ms) => new Promise((resolve) => world.clock.after(ms, resolve)),
   };
-  await world.settle(machinesDie(cluster, time));
+  await world.settle(crashMachines(cluster, time));
   console.log("all orders are done, each once");
   process.exit(0);
 }
 
-async function machinesDie(cluster: SimulatedCluster, time: Time): Promise<void> {
+async function crashMachines(cluster: SimulatedCluster, time: Time): Promise<void> {
   const admin = await cluster.client("admin");
   await admin.put("config/limits", '{ "ordersPerMinute": 3 }');
   const order1 = await openWebServer(await cluster.client("web1"), "web1", time);
   const order2 = await openWebServer(await cluster.client("web2"), "web2", time);
   for (const name of ["worker1", "worker2"]) void runWorker(await cluster.client(name), name, time);
 
-  // The limit counts the orders at both servers.
-  const answers = [await order1("ada"), await order2("ada"), await order1("ada"), await order2("ada")];
-  assert.deepEqual(answers, [202, 202, 202, 429]);
+  // Both servers share the rate limit.
+  const statuses = [await order1("ada"), await order2("ada"), await order1("ada"), await order2("ada")];
+  assert.deepEqual(statuses, [202, 202, 202, 429]);
   await time.sleep(5_000);
   const before = await admin.getJson("report", Report);
   assert.equal(before?.orders, 3);
 
-  // Three machines die: that of the leading worker, a web server, and the leader of the cluster.
+  // Three machines crash: the elected worker, a web server, and the Raft leader.
   for (const name of [before.by, "web2"]) cluster.world.host(name).kill("process");
   cluster.kill(cluster.leader!, "process");
   assert.equal(await order1("bob"), 202);

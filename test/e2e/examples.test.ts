@@ -13,7 +13,7 @@ const OUTPUT: Readonly<Record<string, string>> = {
   "client.ts":
     "members: 1\nlease granted for 30 s\n" +
     "get services/7 { host: '10.0.0.7', port: 80 }\nput services/7\ndelete services/7\n",
-  "embedded.ts": "hello\nnobody else is here\n",
+  "embedded.ts": "hello\nI hold the lock\n",
   "initialize-once.ts": "10 processes, 1 initialization, all done: true\n",
   "shop.ts": "all orders are done, each once\n",
   "job-queue.ts": "20 jobs done, each once; 1 left after 10 tries\n",

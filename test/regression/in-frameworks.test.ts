@@ -38,7 +38,7 @@ it.for([
   symlinkSync(join(tools, "node_modules", framework), join(dir, "node_modules", framework));
   const piece = Object.entries(names).reduce(
     (code, [old, name]) => code.replace(old, name),
-    pieceOf("browsers.md", "## In the state of a framework"),
+    pieceOf("browsers.md", "## Reactive state in Vue and Valtio"),
   );
   const program = `import { connect } from "quorate";
     const client = await connect({ endpoints: "${node.clientUrl}" });

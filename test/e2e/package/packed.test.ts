@@ -110,7 +110,7 @@ it("compiles with a new compiler, whatever the options say about types", { timeo
   expect(await compile()).toBe("");
   writeFileSync(join(app, "tsconfig.json"), '{ "compilerOptions": { "target": "es2022" } }');
   expect(await compile()).toBe("");
-  expect(await run(app, join(ROOT, "node_modules/.bin/tsx"), "app.ts")).toBe("hello\nnobody else is here\n");
+  expect(await run(app, join(ROOT, "node_modules/.bin/tsx"), "app.ts")).toBe("hello\nI hold the lock\n");
 
   // A page has no types of Node.js.
   rmSync(join(app, "node_modules"), { recursive: true });
