@@ -17,6 +17,7 @@ export {
   type StoreErrorOptions,
 } from "./base/errors.ts";
 export {
+  type Brand,
   type ClusterId,
   formatId,
   type LeaseId,
@@ -32,7 +33,9 @@ export {
 export { type ConnectOptions, connect } from "./browser/connect.ts";
 export type { AlarmResponse, Alarms } from "./client/alarms.ts";
 export type { Client, HashKvResponse, StatsResponse, StatusResponse } from "./client/client.ts";
-export type { ClientEvent } from "./client/events.ts";
+export type { ConnectionOptions } from "./client/connection.ts";
+export type { ClientEvent, RequestType } from "./client/events.ts";
+export type { Keys } from "./client/keys.ts";
 export type {
   ChildrenOptions,
   ChildrenResponse,
@@ -70,6 +73,7 @@ export {
   type CompareOperator,
   compare,
   type Op,
+  type OpResults,
   op,
   type Txn,
   type TxnOpResult,
@@ -94,6 +98,7 @@ export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
 export { type Isolation, type Stm, type StmOptions, type StmResponse, stm } from "./concurrency/stm.ts";
 export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
+export type { Logger } from "./platform/log.ts";
 export type { KeyValue, Member, ResponseHeader } from "./protocol/key-value.ts";
-export type { AlarmType, Compare, SortTarget } from "./protocol/requests.ts";
+export type { AlarmType, Compare, CompareResult, SortTarget } from "./protocol/requests.ts";
 export type { Alarm, ChildEntry, LeaseDetails, PeerStats } from "./protocol/responses.ts";

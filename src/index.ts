@@ -14,18 +14,22 @@
 // --- Opening and connecting: docs/guide/embedding.md ---
 
 export type { Client } from "./client/client.ts";
-export type { ClientEvent, RequestTrace } from "./client/events.ts";
+export type { ConnectionOptions } from "./client/connection.ts";
+export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";
 export type { RequestOptions } from "./client/kv.ts";
 export type { ClientView } from "./client/namespace.ts";
 export { type ConnectOptions, connect } from "./node/connect.ts";
 export { Node, type NodeOptions } from "./node/node.ts";
 export type { ClientTls, MemberTls } from "./node/tls.ts";
 export type { Logger } from "./platform/log.ts";
+export type { UiMode } from "./protocol/request-table.ts";
 export type { StaticMember } from "./replica/options.ts";
+export type { ServerOptions } from "./server/options.ts";
 
 // --- Keys: docs/guide/keys.md ---
 
 export { type Revision, revision } from "./base/ids.ts";
+export type { Keys } from "./client/keys.ts";
 export type {
   ChildrenOptions,
   ChildrenResponse,
@@ -54,13 +58,14 @@ export {
   type CompareOperator,
   compare,
   type Op,
+  type OpResults,
   op,
   type Txn,
   type TxnOpResult,
   type TxnResponse,
 } from "./client/txn.ts";
 export { type Isolation, type Stm, type StmOptions, type StmResponse, stm } from "./concurrency/stm.ts";
-export type { Compare } from "./protocol/requests.ts";
+export type { Compare, CompareResult } from "./protocol/requests.ts";
 
 // --- Watches: docs/guide/watches.md ---
 
@@ -106,7 +111,16 @@ export { Session, type SessionOptions } from "./concurrency/session.ts";
 
 // --- The cluster: docs/operations/configuration.md ---
 
-export { type ClusterId, formatId, type LogIndex, type MemberId, memberId, parseId, type Term } from "./base/ids.ts";
+export {
+  type Brand,
+  type ClusterId,
+  formatId,
+  type LogIndex,
+  type MemberId,
+  memberId,
+  parseId,
+  type Term,
+} from "./base/ids.ts";
 export type { AlarmResponse, Alarms } from "./client/alarms.ts";
 export type { HashKvResponse, StatsResponse, StatusResponse } from "./client/client.ts";
 export type { MemberAddResponse, MemberListResponse, Members } from "./client/members.ts";

@@ -176,14 +176,20 @@ export const ERRORS = {
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the stm could not commit" },
 } as const;
 
-/** The error code. docs/reference/errors.md lists all codes. */
+/**
+ * The error code. docs/reference/errors.md lists all codes.
+ *
+ * @useDeclaredType
+ */
 export type ErrorCode = keyof typeof ERRORS;
 
 /** Structured details of the error, for example `{ compactRevision: 7 }`. */
 export type ErrorDetails = Readonly<Record<string, string | number | bigint | boolean>>;
 
 export interface StoreErrorOptions extends ErrorOptions {
+  /** Whether the operation may have taken effect. Default "rejected". */
   readonly outcome?: Outcome;
+  /** Structured details. Default: none. */
   readonly details?: ErrorDetails | undefined;
   /** Overrides the default message. Keep etcd's messages intact, because clients compare them. */
   readonly message?: string | undefined;
@@ -204,7 +210,11 @@ export interface StoreErrorOptions extends ErrorOptions {
  */
 export class StoreError extends Error {
   override readonly name = "StoreError";
-  /** The error code. docs/reference/errors.md explains each code and its remedy. */
+  /**
+   * The error code. docs/reference/errors.md explains each code and its remedy.
+   *
+   * @useDeclaredType
+   */
   readonly code: ErrorCode;
   /** Whether the operation took effect. */
   readonly outcome: Outcome;
@@ -220,6 +230,7 @@ export class StoreError extends Error {
     this.details = options.details ?? {};
   }
 
+  /** Returns the name, code, status, outcome, message and details, for `JSON.stringify`. */
   toJSON(): unknown {
     const { name, code, status, outcome, message, details } = this;
     return jsonOf({ name, code, status, outcome, message, details });

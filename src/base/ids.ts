@@ -3,7 +3,8 @@
  * (docs/internals/decisions/0001).
  */
 declare const brand: unique symbol;
-type Brand<T, B extends string> = T & { readonly [brand]: B };
+/** A `T` that the compiler does not confuse with other counters or ids. At runtime it is a plain `T`. */
+export type Brand<T, B extends string> = T & { readonly [brand]: B };
 
 /** A Raft term. 0 is the time before the first election. */
 export type Term = Brand<number, "Term">;

@@ -25,7 +25,7 @@ export function connect(options: ConnectOptions = {}): Promise<Client> {
   return connectWithObserver(options);
 }
 
-/** Like `connect`, but also reports the client's events to `listener`. */
+/** @internal Like `connect`, but also reports the client's events to `listener`. */
 export async function connectWithObserver(options: ConnectOptions, listener?: ClientObserver): Promise<Client> {
   check(OPTIONS, options, "", "BAD_CONFIG");
   const clock = new WebClock();

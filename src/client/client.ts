@@ -50,7 +50,9 @@ export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "d
 }
 
 /** The response of `client.status()`. */
-export type StatusResponse = StatusResult & { readonly header: ResponseHeader };
+export interface StatusResponse extends StatusResult {
+  readonly header: ResponseHeader;
+}
 /** The response of `client.stats()`. */
 export interface StatsResponse {
   readonly header: ResponseHeader;
@@ -58,7 +60,9 @@ export interface StatsResponse {
   readonly members: readonly MemberStats[];
 }
 /** The response of `client.hashKv()`. */
-export type HashKvResponse = HashKvResult & { readonly header: ResponseHeader };
+export interface HashKvResponse extends HashKvResult {
+  readonly header: ResponseHeader;
+}
 
 const TIMEOUT_MS = 5_000;
 const DIAL_TIMEOUT_MS = 2_000;
@@ -167,6 +171,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /**
    * Creates a client of the cluster at `endpoints`. It connects lazily, when a call first needs a connection. Throws
    * `BAD_CONFIG`. In Node.js, use `connect`.
+   *
+   * @internal
    */
   static async open(options: ClientOptions): Promise<Client> {
     const { endpoints, dialTimeoutMs = DIAL_TIMEOUT_MS, preferLeader = true } = options;
@@ -583,6 +589,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#onClosed?.();
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }

@@ -6,6 +6,7 @@ import type { Credentials, SecretSource } from "../protocol/identity.ts";
 import type { ChannelOptions } from "../transport/client-channel.ts";
 import { DEFAULT_ENDPOINTS } from "./addresses.ts";
 
+/** The options of `connect()` that all runtimes support. */
 export interface ConnectionOptions {
   /**
    * Addresses of members of one cluster, such as "127.0.0.1:7400" or "wss://example.org/quorate": an array, or a

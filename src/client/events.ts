@@ -6,6 +6,13 @@ import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Request } from "../protocol/requests.ts";
 
+/**
+ * The kind of a request, such as "put", "range", "txn" or "leaseGrant".
+ *
+ * @useDeclaredType
+ */
+export type RequestType = Request["kind"];
+
 /** An event in a client. In Node.js, `diagnostics_channel` publishes these events on the channel "quorate:client". */
 export type ClientEvent =
   /** The client connected or reconnected to a member. */
@@ -15,11 +22,11 @@ export type ClientEvent =
   /** The leader changed. `undefined` means that the client currently knows no leader. */
   | { readonly kind: "leader"; readonly leader: string | undefined }
   /** An attempt failed, and the client retries the call. */
-  | { readonly kind: "retry"; readonly request: Request["kind"]; readonly attempts: number; readonly error: unknown }
+  | { readonly kind: "retry"; readonly request: RequestType; readonly attempts: number; readonly error: unknown }
   /** A call failed, or took at least a second. `ms` includes all its attempts. */
   | {
       readonly kind: "call";
-      readonly request: Request["kind"];
+      readonly request: RequestType;
       readonly ms: number;
       readonly attempts: number;
       readonly error?: unknown;
@@ -31,7 +38,7 @@ export type ClientEvent =
  */
 export interface RequestTrace {
   /** The kind of request, such as "put", "range", "txn" or "leaseGrant". */
-  readonly operation: Request["kind"];
+  readonly operation: RequestType;
   /** The endpoint of the latest attempt. Undefined before the first attempt, and for a client of an embedded member. */
   endpoint: string | undefined;
   /** How often the request has been sent so far. */

@@ -82,6 +82,7 @@ export interface ClientHost {
 /** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
 export type Priority = "urgent" | undefined;
 
+/** The calls on keys. A `Client` and a `Namespace` both have them. */
 export abstract class Keys {
   #ttlPuts: Admission | undefined;
   abstract readonly lease: Leases;

@@ -286,6 +286,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     return reader.promise.catch(throwForCaller);
   }
 
+  /** Called when a `for await` loop exits. Stops the renewals. */
   async return(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
     this.#stop.abort();
     await this.ended;
@@ -294,6 +295,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     return { done: true, value: undefined };
   }
 
+  /** Returns this object, for `for await`. */
   [Symbol.asyncIterator](): this {
     return this;
   }
@@ -303,6 +305,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     await this.return();
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return();
   }

@@ -27,22 +27,31 @@ import type { GetAndWatchOptions, Watch, WatchOptions } from "./watch.ts";
  * can pass a `Client` or a `Namespace`.
  */
 export interface ClientView {
+  /** See {@link Keys.get}. */
   get(key: string | Uint8Array, options?: GetOptions & RequestOptions): Promise<GetResponse>;
+  /** See {@link Keys.getText}. */
   getText(key: string | Uint8Array, options?: ReadOptions): Promise<string | undefined>;
+  /** See {@link Keys.getJson}. */
   getJson<T = unknown>(
     key: string | Uint8Array,
     validator?: Validator<T>,
     options?: ReadOptions,
   ): Promise<T | undefined>;
+  /** See {@link Keys.list}. */
   list(prefix: string | Uint8Array, options?: ListOptions): AsyncGenerator<StoredKeyValue, void, undefined>;
+  /** See {@link Keys.put}. */
   put(
     key: string | Uint8Array,
     value: string | Uint8Array,
     options?: PutOptions & TtlOptions & RequestOptions,
   ): Promise<PutResponse>;
+  /** See {@link Keys.delete}. */
   delete(key: string | Uint8Array, options?: DeleteOptions & RequestOptions): Promise<DeleteResponse>;
+  /** See {@link Keys.txn}. */
   txn(options?: RequestOptions): Txn;
+  /** See {@link Keys.watch}. */
   watch(key: string | Uint8Array, options?: WatchOptions): Watch;
+  /** See {@link Keys.getAndWatch}. */
   getAndWatch(key: string | Uint8Array, options?: GetAndWatchOptions): Promise<GetResponse & { readonly watch: Watch }>;
   readonly lease: Leases;
   /** Returns a namespace: a view of the keys that start with `prefix`. */

@@ -108,11 +108,13 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     }
   }
 
+  /** Called when a `for await` loop exits. Releases the snapshot. */
   async return(): Promise<IteratorResult<Uint8Array, undefined>> {
     this.#close();
     return { done: true, value: undefined };
   }
 
+  /** Returns this object, for `for await`. */
   [Symbol.asyncIterator](): this {
     return this;
   }
@@ -122,6 +124,7 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
     this.#close();
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#close();
   }

@@ -43,7 +43,7 @@ export interface Op<R = unknown> {
 }
 
 /** The types of the results of a list of operations, in the same order. */
-type ResultsOf<Ops extends readonly Op[]> = {
+export type OpResults<Ops extends readonly Op[]> = {
   readonly [I in keyof Ops]: Ops[I] extends Op<infer R> ? R : never;
 };
 
@@ -52,8 +52,8 @@ type ResultsOf<Ops extends readonly Op[]> = {
  * the operations that ran, in order.
  */
 export type TxnOpResult<S extends readonly Op[], F extends readonly Op[]> =
-  | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: true; readonly results: ResultsOf<S> }
-  | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: false; readonly results: ResultsOf<F> };
+  | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: true; readonly results: OpResults<S> }
+  | { readonly kind: "txn"; readonly revision: Revision; readonly succeeded: false; readonly results: OpResults<F> };
 
 /** The response of `commit()`. */
 export type TxnResponse<S extends readonly Op[], F extends readonly Op[]> = TxnOpResult<S, F> & {
@@ -65,14 +65,17 @@ export type TxnResponse<S extends readonly Op[], F extends readonly Op[]> = TxnO
  * methods of the same names.
  */
 export const op = {
+  /** Reads a key or a range. */
   get(key: string | Uint8Array, options: GetOptions = {}): Op<GetOpResult> {
     check(GET_OP_OPTIONS, options);
     return { request: rangeRequest(key, options) };
   },
+  /** Writes a key. */
   put(key: string | Uint8Array, value: string | Uint8Array, options: PutOptions = {}): Op<PutOpResult> {
     check(PUT_OP_OPTIONS, options);
     return { request: putRequest(key, value, options) };
   },
+  /** Deletes a key or a range. */
   delete(key: string | Uint8Array, options: DeleteOptions = {}): Op<DeleteOpResult> {
     check(DELETE_OP_OPTIONS, options);
     return { request: deleteRequest(key, options) };
@@ -88,6 +91,11 @@ export const op = {
 };
 
 const OPERATORS = { "=": "equal", "!=": "notEqual", ">": "greater", "<": "less" } as const;
+/**
+ * How a condition compares the stored field (left) with your value (right).
+ *
+ * @useDeclaredType
+ */
 export type CompareOperator = keyof typeof OPERATORS;
 
 function left(key: string | Uint8Array, operator: CompareOperator, range: RangeSelection) {
@@ -103,6 +111,7 @@ function left(key: string | Uint8Array, operator: CompareOperator, range: RangeS
  * `!=`. With a `range`, the condition must hold for every key in the range.
  */
 export const compare = {
+  /** Compares the key's value, byte by byte. */
   value(
     key: string | Uint8Array,
     operator: CompareOperator,
@@ -116,6 +125,7 @@ export const compare = {
     check(integer, version, "version");
     return { ...left(key, operator, range), target: "version", version };
   },
+  /** Compares the revision at which the key was created. */
   createRevision(
     key: string | Uint8Array,
     operator: CompareOperator,
@@ -125,6 +135,7 @@ export const compare = {
     check(integer, createRevision, "createRevision");
     return { ...left(key, operator, range), target: "create", createRevision };
   },
+  /** Compares the revision of the key's last write. Use it for compare-and-swap. */
   modRevision(
     key: string | Uint8Array,
     operator: CompareOperator,
@@ -134,6 +145,7 @@ export const compare = {
     check(integer, modRevision, "modRevision");
     return { ...left(key, operator, range), target: "mod", modRevision };
   },
+  /** Compares the id of the key's lease. `0n` means no lease. */
   lease(key: string | Uint8Array, operator: CompareOperator, lease: LeaseId | 0n, range: RangeSelection = {}): Compare {
     check(leaseSchema, lease, "lease");
     return { ...left(key, operator, range), target: "lease", lease: lease as LeaseId };

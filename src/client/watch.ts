@@ -258,6 +258,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     return { done: true, value: undefined };
   }
 
+  /** Returns this object, for `for await`. */
   [Symbol.asyncIterator](): this {
     return this;
   }
@@ -267,6 +268,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#finish(undefined, true);
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#finish(undefined, true);
   }

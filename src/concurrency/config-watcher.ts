@@ -153,6 +153,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     this.#finish(undefined);
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }

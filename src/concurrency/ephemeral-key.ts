@@ -85,6 +85,7 @@ export class EphemeralKey implements AsyncDisposable {
     await this.#session?.[Symbol.asyncDispose]();
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }

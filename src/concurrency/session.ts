@@ -120,6 +120,7 @@ export class Session implements AsyncDisposable {
     return new Session(client, await client.lease.keepAliveOnce(lease, call), false);
   }
 
+  /** Returns the lease id, as a decimal string, and the TTL. */
   toJSON(): unknown {
     return jsonOf({ lease: this.lease, ttl: this.ttl });
   }

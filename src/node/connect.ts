@@ -20,7 +20,7 @@ import { isNotHttp1, WebSocketNetwork } from "../transport/node/websocket.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
 
 /** Options of `connect()`. */
-export type ConnectOptions = ConnectionOptions & {
+export interface ConnectOptions extends ConnectionOptions {
   /** Certificates for a cluster that uses TLS. Endpoints without a scheme then default to `wss://`. */
   readonly tls?: ClientTls | undefined;
   /**
@@ -29,7 +29,7 @@ export type ConnectOptions = ConnectionOptions & {
    * serve too.
    */
   readonly protocol?: "quorate" | "etcd" | undefined;
-};
+}
 
 const OPTIONS: Schema<ConnectOptions> = object({
   ...CONNECTION,

@@ -369,6 +369,7 @@ export class Node implements AsyncDisposable {
     for (const client of [...this.#clients]) await client.close();
   }
 
+  /** Like `close`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }

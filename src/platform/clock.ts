@@ -1,7 +1,10 @@
+/** A pending timer of a `Clock`. */
 export interface Timer {
+  /** Cancels the timer. Safe to call twice. */
   cancel(): void;
 }
 
+/** A source of time and timers. In a simulation, this is the `VirtualClock`. */
 export interface Clock {
   /** Monotonic time in milliseconds, from an arbitrary origin. It includes pauses of the process. */
   now(): number;
@@ -9,6 +12,7 @@ export interface Clock {
   wallNow(): number;
   /** If the timer fires late, data that has already arrived is handled before `callback`. */
   after(ms: number, callback: () => void): Timer;
+  /** Calls `callback` every `ms` milliseconds, until the timer is cancelled. */
   every(ms: number, callback: () => void): Timer;
   /**
    * Runs `callback` after the data that has already arrived is handled. Long work calls this to yield between its

@@ -92,8 +92,12 @@ export interface RequestKind<Q extends Request> {
   readonly ui: Rule<Q, UiMode | "never">;
 }
 
-/** What the member's web UI may do. Each mode includes those before it. */
 export const UI_MODES = ["off", "status", "read", "edit"] as const;
+/**
+ * What the member's web UI may do. Each mode includes those before it.
+ *
+ * @useDeclaredType
+ */
 export type UiMode = (typeof UI_MODES)[number];
 
 /**

@@ -222,6 +222,7 @@ export type SortOrder = "none" | "ascend" | "descend";
 /** The field to sort by. "create" and "mod" mean the create revision and the mod revision. */
 export type SortTarget = "key" | "version" | "create" | "mod" | "value";
 
+/** The operator of a `Compare`, by its name in etcd. */
 export type CompareResult = "equal" | "greater" | "less" | "notEqual";
 
 /** A condition of a transaction, created by `compare`. */

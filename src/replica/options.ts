@@ -42,7 +42,9 @@ export type Bootstrap =
     };
 
 export interface ReplicaOptions {
+  /** The name of the member, unique in its cluster. */
   readonly name: string;
+  /** @internal */
   readonly bootstrap: Bootstrap;
   /** Where the member listens for other members. Default: nowhere. A cluster of one member needs this only to grow. */
   readonly listenPeerUrl?: string | undefined;

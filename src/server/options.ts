@@ -3,6 +3,7 @@ import type { UiMode } from "../protocol/request-table.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 
+/** The options of a member that `Node.open` and a simulated cluster share. */
 export interface ServerOptions extends ReplicaOptions {
   /**
    * Where the member listens for clients. "ws://127.0.0.1:0" takes a free port. Default: no listener, so that only

@@ -16,6 +16,7 @@ import { type CrashMode, type ProcessWorld, SimulatedWorld } from "./world.ts";
 
 /** Options of `SimulatedCluster`. */
 export interface ClusterOptions {
+  /** The number of members. Their names are n1, n2 and so on. */
   readonly nodes: number;
   /** Options for every member. They override the defaults. */
   readonly server?: Partial<ServerOptions>;
@@ -218,6 +219,7 @@ export class SimulatedCluster implements FaultControls {
     return best?.name;
   }
 
+  /** Returns the name of the running member with this id. */
   nameOf(id: MemberId): string | undefined {
     return [...this.#servers].find(([, server]) => server.id === id)?.[0];
   }

@@ -135,11 +135,13 @@ export class History<Other extends { readonly type: string } = never> {
     return op;
   }
 
+  /** Appends a record. */
   add(record: HistoryRecord | Other): void {
     this.records.push(record);
     this.#onRecord?.(JSON.stringify(record));
   }
 
+  /** Records the start or the end of a fault. `time` is in milliseconds. */
   fault(time: number, event: FaultEvent): void {
     this.add({ type: "fault", time, ...event });
   }
@@ -149,6 +151,7 @@ export class History<Other extends { readonly type: string } = never> {
     this.add({ type: "note", time, note, member, detail });
   }
 
+  /** Pairs each request with its result. The checkers take this list. */
   operations(): Operation[] {
     return operationsOf(this.records);
   }

@@ -8,6 +8,8 @@
 
 // --- Simulated clusters: docs/guide/testing.md ---
 
+export type { RandomSource } from "../base/prng.ts";
+export type { Clock, Timer } from "../platform/clock.ts";
 export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
 export type { VirtualClock } from "./virtual-clock.ts";
 export { type CrashMode, type Host, SimulatedWorld, type WorldOptions } from "./world.ts";

@@ -73,13 +73,19 @@ export interface FaultControls {
   partition(from: string, to: string): void;
   /** Heals all network partitions. */
   heal(): void;
+  /** Drops, duplicates, reorders or delays messages between all members. `undefined` removes these faults. */
   setLinkFaults(setLinkFaults: Partial<LinkFaults> | undefined): void;
+  /** Kills a member. `mode` says how much of its unsynced data survives. */
   kill(name: string, mode: CrashMode): void;
   /** Starts a member. Does nothing if it is running. */
   start(name: string): void;
+  /** Stalls a member's disk, or lets it continue. */
   stallDisk(name: string, stalled: boolean): void;
+  /** Pauses a member, like SIGSTOP, or resumes it. */
   pause(name: string, paused: boolean): void;
+  /** Asks the leader to transfer leadership to another member. The transfer may fail. */
   transferLeadership(): void;
+  /** Fills a member's disk, so that writes soon fail, or frees the space again. */
   fillDisk(name: string, full: boolean): void;
   /**
    * Injects clock skew. With `rate` 2, the member's clock runs twice as fast as true time. `jumpMs` shifts its wall
@@ -106,8 +112,11 @@ export const FASTEST_CLOCK = 1.3;
 
 /** Options of `Nemesis`. */
 export interface NemesisOptions {
+  /** The clock that schedules the faults, such as `world.clock`. */
   readonly clock: Clock;
+  /** The source of all random choices. A seeded source makes the faults reproducible. */
   readonly random: RandomSource;
+  /** The system to inject faults into. */
   readonly controls: FaultControls;
   /** Called when a fault starts, and when it ends. */
   readonly onFault: (fault: FaultEvent) => void;

@@ -28,6 +28,7 @@ const EVENTS_PER_ITERATION = 64;
 
 /** Options of `SimulatedWorld`. */
 export interface WorldOptions {
+  /** Determines all random choices. The same seed gives the same run. */
   readonly seed: number;
   /**
    * Keeps the lines of the trace, to compare two runs.
@@ -170,6 +171,7 @@ export class SimulatedWorld {
     this.clock.advanceTo(time);
   }
 
+  /** Runs the events of the next `ms` milliseconds of virtual time. */
   async runFor(ms: number): Promise<void> {
     await this.runUntil(this.clock.now() + ms);
   }
@@ -294,6 +296,7 @@ export class Host {
     this.#pauseGate.pause();
   }
 
+  /** Resumes a paused process, like SIGCONT. */
   resume(): void {
     this.#pauseGate.resume();
   }

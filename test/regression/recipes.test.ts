@@ -116,4 +116,12 @@ describe("what the package declares", () => {
     expect(files.filter((_, i) => declared[i]!.includes("@internal"))).toEqual([]);
     expect(declared.join("")).not.toMatch(/\bisReleased\b/);
   });
+
+  it.each([
+    ["client/keys.d.ts", "put"],
+    ["client/connection.d.ts", "endpoints"],
+    ["server/options.d.ts", "listenClientUrl"],
+  ])("keeps the doc comments of inherited members for editors: %s", (file, member) => {
+    expect(readFileSync(join(types, file), "utf8")).toMatch(new RegExp(`\\*/\\s+(readonly )?${member}\\b`));
+  });
 });

@@ -29,7 +29,7 @@ function namesOf(file: string): string[] {
 
 test("it exports what the package exports, without members, files and certificates", () => {
   const onNode = [
-    ...["Node", "NodeOptions", "MemberTls", "ClientTls", "Logger", "StaticMember", "RestoredMember"],
+    ...["Node", "NodeOptions", "MemberTls", "ClientTls", "ServerOptions", "UiMode", "StaticMember", "RestoredMember"],
     ...[
       "RestoreSnapshotOptions",
       "restoreSnapshot",
