@@ -1,6 +1,7 @@
 /**
- * `npm test`: lint, types and the short suites. `npm run test:all`: also the long ones, knip and the guard of the hot paths, and with `--rest`
- * only these, which CI runs after `npm test`. Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
+ * `npm test`: lint, types and the short suites. `npm run test:all`: also the long ones, knip, the documentation site, the API reports
+ * and the guard of the hot paths, and with `--rest` only these, which CI runs after `npm test`.
+ * Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
  * so `npm test -- test/unit/kv` narrows the suites.
  */
 import { spawn, spawnSync } from "node:child_process";
@@ -117,8 +118,11 @@ if (!isRest) {
   // Stricter: every export of the library shows its type.
   check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
 }
-if (isAll || isRest)
+if (isAll || isRest) {
   check("unused files, exports and dependencies", ["node_modules/knip/bin/knip.js", "--no-progress"]);
+  check("documentation site", ["node_modules/typedoc/bin/typedoc"]);
+  check("API reports", ["--import", "tsx", "scripts/api-report.ts", "--check"]);
+}
 // Beside the suites: no load changes its figures (bench/micro/measure.ts). What it prints comes after theirs.
 const guard =
   isAll || isRest

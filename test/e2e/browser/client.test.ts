@@ -31,6 +31,7 @@ test("it exports what the package exports, without members, files and certificat
   const onNode = [
     ...["Node", "NodeOptions", "MemberTls", "ClientTls", "ServerOptions", "UiMode", "StaticMember", "RestoredMember"],
     ...[
+      "RequestTrace",
       "RestoreSnapshotOptions",
       "restoreSnapshot",
       "SaveOptions",
