@@ -71,7 +71,9 @@ export function load(app) {
 
 function addPages(app, project, paths) {
   const parse = (path, text) => {
-    const linked = text.replace(/\[([^[\]]*)\]\(([^):#\s]+)(#[^)]*)?\)/g, (link, label, target, anchor = "") => {
+    // TypeDoc leaves code spans out of a heading's anchor, and GitHub does not.
+    const plain = text.replace(/^##+ .*/gm, (heading) => heading.replaceAll("`", ""));
+    const linked = plain.replace(/\[([^[\]]*)\]\(([^):#\s]+)(#[^)]*)?\)/g, (link, label, target, anchor = "") => {
       const file = posix.join(posix.dirname(path), target).replace(/\/$/, "");
       // TypeDoc links the pages, copies the images and reports missing files.
       if (ON_SITE.has(file) || /\.(svg|webp|png)$/.test(file) || !existsSync(file)) return link;
