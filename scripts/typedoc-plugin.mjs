@@ -57,7 +57,7 @@ export function load(app) {
     project.childrenIncludingDocuments = [...project.documents, ...project.children];
     for (const { groups } of project.children) groups.sort((a, b) => topics.indexOf(a.title) - topics.indexOf(b.title));
   });
-  app.on(td.Application.EVENT_VALIDATE_PROJECT, (project) => requireOptionComments(app, project));
+  app.on(td.Application.EVENT_VALIDATE_PROJECT, (project) => requireComments(app, project));
   // A page's URL follows its file, so that it survives a change of the title.
   app.renderer.defineRouter(
     "files",
@@ -161,11 +161,16 @@ function linkComments(project) {
   }
 }
 
-/** TypeDoc can require comments only for all properties or for none. */
-function requireOptionComments(app, project) {
-  for (const property of project.getReflectionsByKind(td.ReflectionKind.Property)) {
-    if (property.parent.name.endsWith("Options") && !property.hasComment()) {
-      app.logger.validationWarning(`The option ${property.getFriendlyFullName()} has no doc comment`);
+/**
+ * Completes TypeDoc's `notDocumented`. That check covers all properties or none, and it mistakes the tag that
+ * `groupByTopic` adds to a function for a comment.
+ */
+function requireComments(app, project) {
+  const { Function: FUNCTION, Property: PROPERTY } = td.ReflectionKind;
+  const options = project.getReflectionsByKind(PROPERTY).filter(({ parent }) => parent.name.endsWith("Options"));
+  for (const each of [...options, ...project.getReflectionsByKind(FUNCTION)]) {
+    if (![each, ...each.getAllSignatures()].some(({ comment }) => comment?.summary.length > 0)) {
+      app.logger.validationWarning(`${each.getFriendlyFullName()} has no doc comment`);
     }
   }
 }
