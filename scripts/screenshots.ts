@@ -72,7 +72,7 @@ await finishJobs(0, 14);
 mkdirSync(FOLDER, { recursive: true });
 for (const [part, sign, colorScheme] of [
   ["cluster", "n3", "light"],
-  ["keys/shop/config/checkout", "Show what is hidden", "dark"],
+  ["keys/shop/config/checkout", "Show secrets", "dark"],
   ["locks", "scheduler", "light"],
   ["changes?find=jobs/", "jobs/7", "dark"],
 ] as const) {

@@ -39,8 +39,8 @@ export function Changes() {
       <div class="tools">
         <input
           class="mono"
-          placeholder="Keys that begin with …"
-          aria-label="Keys that begin with"
+          placeholder="Key prefix …"
+          aria-label="Key prefix"
           defaultValue={prefix}
           onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
         />
@@ -93,13 +93,12 @@ function PastChanges({ prefix, first, moments, go }: EarlierProps) {
   return (
     <>
       <p>
-        <b>What has happened since {timeOf(moments, first)}</b>, from revision {formatCount(first)} on. The oldest
-        change stands first.
+        <b>Changes since {timeOf(moments, first)}</b>, from revision {formatCount(first)}, oldest first.
       </p>
       <ErrorBanner error={error} />
       <Rows rows={events.slice(0, MAX_ROWS)} moments={moments} />
-      {response?.length === 0 && <p class="soft empty">Nothing has changed since.</p>}
-      {left > 0 && <p class="soft">The last change also changed {pluralize(left, "more key")}.</p>}
+      {response?.length === 0 && <p class="soft empty">No changes since then.</p>}
+      {left > 0 && <p class="soft">The last revision also changed {pluralize(left, "more key")}.</p>}
       {last !== undefined && events.at(-1)!.kv.modRevision > last && (
         <button type="button" onClick={() => go(last + 1)}>
           Show later changes
@@ -194,11 +193,11 @@ function LiveChanges({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments
     <>
       <p>
         <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
-          {isPaused ? "Go on" : "Pause"}
+          {isPaused ? "Resume" : "Pause"}
         </button>{" "}
         <span class="soft">
           {isPaused ? "paused" : isOpen ? "live" : "connecting …"}
-          {dropped > 0 && `, ${pluralize(dropped, "change")} came too fast to show`}
+          {dropped > 0 && `, ${pluralize(dropped, "change")} skipped (too fast to show)`}
         </span>{" "}
         {isOpen && (
           <span class="soft">
@@ -208,7 +207,7 @@ function LiveChanges({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments
       </p>
       <ErrorBanner error={error} />
       <Rows rows={rows} moments={moments} />
-      {rows.length === MAX_ROWS && <p class="soft">The page keeps the last {MAX_ROWS} changes.</p>}
+      {rows.length === MAX_ROWS && <p class="soft">This view keeps the last {MAX_ROWS} changes.</p>}
       {rows.length === 0 && isOpen && (
         <p class="soft empty">Changes appear here as they happen. To see older ones, choose a time.</p>
       )}
@@ -234,7 +233,7 @@ function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly
             <td class="soft">{time ?? timeOf(moments, kv.modRevision)}</td>
             <td>
               <span class={`chip ${type}`}>
-                {type === "put" ? (kv.version === 1 ? "created" : "put") : expired ? "lease ended" : "deleted"}
+                {type === "put" ? (kv.version === 1 ? "created" : "put") : expired ? "lease expired" : "deleted"}
               </span>
             </td>
             <td>

@@ -31,7 +31,7 @@ export function Cluster() {
   if (response === undefined)
     return (
       <>
-        <h1>{error === undefined ? "Asking the members …" : "This member does not answer."}</h1>
+        <h1>{error === undefined ? "Loading …" : "This member is not responding."}</h1>
         <ErrorBanner error={error} />
       </>
     );
@@ -45,10 +45,10 @@ export function Cluster() {
     <div class={isOld ? "old" : undefined}>
       <h1>
         {isOld ? (
-          `There is no answer since ${timeOfDay(newestAt)}. These figures are old.`
+          `No response since ${timeOfDay(newestAt)}. These metrics are stale.`
         ) : (
           <>
-            {worst?.severity !== "critical" && "The cluster works. "}
+            {worst?.severity !== "critical" && "The cluster is available. "}
             {worst !== undefined && sentence(worst)}
           </>
         )}
@@ -57,12 +57,12 @@ export function Cluster() {
       <ErrorBanner error={error} />
       {found.length > 0 && <HealthIssues found={found} />}
       <div class="head">
-        <h2>Members</h2> <span class="soft">Each line is a member's log. Where it ends, the member is now.</span>
+        <h2>Members</h2> <span class="soft">Each bar shows a member's replication lag, in log entries.</span>
       </div>
       <Members members={members} leader={leader} />
       {isEtcd ? (
         <p class="soft">
-          This is an etcd. Its page /metrics has the other figures. It does not remember how it was before.
+          This is an etcd cluster. It keeps no history of its metrics. Its /metrics endpoint has the other metrics.
         </p>
       ) : (
         <StatsHistory responses={response} />
@@ -100,8 +100,8 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
     <>
       <div class="head">
         <h2>Last {span === "1 hour" ? "hour" : "15 minutes"}</h2>{" "}
-        <span class="soft">The members remember an hour, so you see what happened before you came.</span>
-        <div class="choice" role="group" aria-label="How much to show">
+        <span class="soft">Each member keeps one hour of metrics.</span>
+        <div class="choice" role="group" aria-label="Time range">
           {(Object.keys(SPANS) as (keyof typeof SPANS)[]).map((each) => (
             <button key={each} type="button" aria-pressed={each === span} onClick={() => setSpan(each)}>
               {each}
@@ -111,20 +111,20 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
       </div>
       <div class="sheet plots">
         <Plot
-          title="Writes a second"
+          title="Writes per second"
           members={members}
           leaderOnly
           of={(now, before) => ((now.revision - before.revision) * 1_000) / (now.time - before.time)}
           format={(n) => (n > 0 && n < 10 ? n.toFixed(1) : formatCount(Math.round(n)))}
         />
         <Plot
-          title="99 of 100 writes take at most"
+          title="p99 write latency"
           members={members}
           of={({ writeP99Us }) => writeP99Us / 1_000}
           format={milliseconds}
         />
         <Plot
-          title="99 of 100 log writes take at most"
+          title="p99 WAL fsync latency"
           members={members}
           of={({ fsyncP99Us }) => fsyncP99Us / 1_000}
           format={milliseconds}
@@ -143,9 +143,9 @@ function faultToleranceText(members: readonly MemberStats[], leader: MemberStats
   const spare = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
   const next =
     spare > 0
-      ? `If ${spare === 1 ? "one member fails" : `${spare} members fail`}, the cluster goes on.`
-      : "If one more member fails, the cluster stops.";
-  return `${nameOf(leader)} leads. ${next}`;
+      ? `The cluster tolerates ${pluralize(spare, "member failure")}.`
+      : "If one more member fails, the cluster loses quorum.";
+  return `${nameOf(leader)} is the leader. ${next}`;
 }
 
 /** A member's replication lag on a logarithmic scale: 0 is far behind, 1 is caught up. */
@@ -175,10 +175,10 @@ function Members({
               ))}
             </span>
           </th>
-          <th>log write, p99</th>
+          <th>p99 WAL fsync</th>
           <th>memory</th>
-          <th>data</th>
-          <th>runs for</th>
+          <th>DB size in use</th>
+          <th>uptime</th>
         </tr>
       </thead>
       <tbody>
@@ -187,13 +187,13 @@ function Members({
           // If the member does not respond, the leader still knows its last index.
           const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
           const behind = Math.max(0, last - index);
-          const how = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "does not answer";
+          const how = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "unreachable";
           return (
             <tr key={String(member.id)} class={`m${i % 5}`}>
               <td>
                 <i aria-hidden="true" />
                 <b>{nameOf(stats)}</b>
-                {stats === leader && <span class="chip leads">leads</span>}
+                {stats === leader && <span class="chip leads">leader</span>}
                 {member.isLearner && <span class="chip">learner</span>}
                 <small>{member.clientUrls[0]?.replace(/^\w+:\/\//, "")}</small>
               </td>
@@ -209,9 +209,9 @@ function Members({
                 </td>
               ) : (
                 <>
-                  <td data-head="log write">{isEtcd ? "–" : milliseconds(now.fsyncP99Us / 1_000)}</td>
+                  <td data-head="p99 WAL fsync">{isEtcd ? "–" : milliseconds(now.fsyncP99Us / 1_000)}</td>
                   <td data-head="memory">{isEtcd ? "–" : bytes(now.memoryBytes)}</td>
-                  <td data-head="data">
+                  <td data-head="DB size in use">
                     {bytes(now.dbSizeInUseBytes)}
                     {now.quotaBackendBytes > 0 && (
                       <meter
@@ -219,11 +219,11 @@ function Members({
                         max={now.quotaBackendBytes}
                         high={now.quotaBackendBytes * 0.8}
                         value={now.dbSizeInUseBytes}
-                        aria-label={`of ${bytes(now.quotaBackendBytes)}`}
+                        aria-label={`Quota: ${bytes(now.quotaBackendBytes)}`}
                       />
                     )}
                   </td>
-                  <td data-head="runs for">
+                  <td data-head="uptime">
                     {isEtcd || now.startedAt === 0 ? "–" : duration(now.time - now.startedAt)}
                     <small>{version}</small>
                   </td>
@@ -270,7 +270,7 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
         viewBox={`0 -4 ${WIDTH} ${HEIGHT + 8}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${title}: at most ${format(top)}`}
+        aria-label={`${title}: max ${format(top)}`}
       >
         <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
         {shownLines.map((line, i) => (
@@ -289,7 +289,7 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
       {points.length > 0 && (
         <p class="soft small ends">
           <span>{clock(from)}</span>
-          <span>up to {format(top)}</span>
+          <span>max {format(top)}</span>
           <span>{clock(to)}</span>
         </p>
       )}

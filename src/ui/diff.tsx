@@ -33,15 +33,15 @@ function useDiff(
   return parts;
 }
 
-const TooMuch = () => <p class="soft small">The values differ too much to compare them here.</p>;
+const TooMuch = () => <p class="soft small">The diff is too large to show.</p>;
 
 const truncate = (text: string): string =>
   text.length <= MAX_HUNK_CHARS
     ? text.replace(/\n$/, "")
-    : `${text.slice(0, MAX_HUNK_CHARS)} … and ${pluralize(text.length - MAX_HUNK_CHARS, "more letter")}`;
+    : `${text.slice(0, MAX_HUNK_CHARS)} … and ${pluralize(text.length - MAX_HUNK_CHARS, "more character")}`;
 
 const More = ({ of: { length } }: { readonly of: readonly unknown[] }) =>
-  length > MAX_HUNKS ? <p class="soft">… and {pluralize(length - MAX_HUNKS, "more place")}</p> : null;
+  length > MAX_HUNKS ? <p class="soft">… and {pluralize(length - MAX_HUNKS, "more hunk")}</p> : null;
 
 interface DifferenceProps {
   readonly before: () => string;

@@ -107,11 +107,11 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
     <form onSubmit={(event) => event.preventDefault()}>
       {lineEnd === undefined ? (
         <>
-          <p class="soft">This value is too long for a text field, or not plain text. So edit it as a file.</p>
+          <p class="soft">This value is too large for the editor, or is not plain text. Edit it as a file.</p>
           {newest !== undefined && <Download kv={newest} />}
           <p>
             <label>
-              Put from a file{" "}
+              Upload a file{" "}
               <input
                 type="file"
                 onChange={async ({ currentTarget: { files } }) => {
@@ -125,7 +125,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
       ) : (
         <textarea
           ref={field}
-          aria-label="The new value"
+          aria-label="New value"
           spellcheck={false}
           value={text}
           onInput={({ currentTarget }) => {
@@ -138,7 +138,9 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
       {hasConflict && (
         <div class="banner" role="alert">
           <p>
-            {newest === undefined ? "Somebody has deleted this key since." : "Somebody has changed this key since."}
+            {newest === undefined
+              ? "Conflict: another client deleted this key."
+              : "Conflict: another client changed this key."}
           </p>
           {lineEnd !== undefined && theirs?.lineEnd !== undefined && <SideBySide theirs={theirs.text} yours={text} />}
           <button type="button" onClick={() => change({ ...draft, seen: newest?.modRevision ?? 0 })}>
@@ -161,9 +163,9 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
       )}
       {needsConfirmation && (isBroken || file !== undefined) && (
         <p class="banner" role="alert">
-          This key held JSON. What you have written is none, so programs may not understand it.{" "}
+          The stored value is JSON. The new value is not valid JSON, so applications may fail to parse it.{" "}
           <button type="button" onClick={() => write(true)}>
-            Save it all the same
+            Save anyway
           </button>
         </p>
       )}
@@ -190,7 +192,7 @@ function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
   useEffect(() => () => URL.revokeObjectURL(url), [url]);
   return (
     <a href={url} download={toAddress(key).replace(/.*\//, "") || "value"}>
-      Save as a file
+      Download
     </a>
   );
 }
@@ -209,7 +211,7 @@ function SyntaxErrorLine({ text, at, expected, show }: SyntaxErrorLineProps) {
   const [letter = "", ...rest] = text.slice(at, at + 20).split("\n", 1)[0]!;
   return (
     <p class="mistake" role="status">
-      This is no JSON. Line {line} needs {expected} here:{" "}
+      Invalid JSON. Line {line}: expected {expected} here:{" "}
       <button type="button" class="link mono" onClick={show}>
         {text.slice(Math.max(start, at - 30), at)}
         <mark>{letter.trim() || "⏎"}</mark>

@@ -120,7 +120,7 @@ async function restore(
   return count;
 }
 
-const restoredText = (count: number): string => `${pluralize(count, "key")} ${count === 1 ? "is" : "are"} back`;
+const restoredText = (count: number): string => `${pluralize(count, "key")} restored`;
 
 /** The context for folder operations. They are cancelled when the component unmounts. */
 function useFolderContext(folder: FolderProps, failed: () => void) {
@@ -198,32 +198,32 @@ export function Folder({ name, changed }: FolderProps) {
   return (
     <div class="one" ref={place}>
       <Title value={name} />
-      <p class="facts">A folder: all keys that begin with this.</p>
+      <p class="facts">A folder: all keys with this prefix.</p>
       <ErrorBanner error={error} />
       {step === "counts" && <p role="status">{pluralize(count, "key")} so far …</p>}
       {step === "asks" && (
         <div class="banner" role="status">
           <p>
-            <b>This deletes {pluralize(count, "key")}.</b> Programs will no longer find them. You can put them back
-            later, until the history is compacted. But keys on a lease do not come back.
+            <b>This deletes {pluralize(count, "key")}.</b> Applications will no longer find them. You can restore them
+            until the history is compacted. Keys attached to a lease cannot be restored.
           </p>
           <button type="button" class="danger" onClick={() => go(true)}>
             Delete {pluralize(count, "key")}
           </button>
           <button type="button" onClick={() => setStep("idle")}>
-            Keep them
+            Cancel
           </button>
         </div>
       )}
       {(step === "deletes" || step === "done") && (
         <p role="status">
-          {pluralize(count, "key")} {count === 1 ? "is" : "are"} deleted{step === "deletes" ? " …" : "."}
+          {pluralize(count, "key")} deleted{step === "deletes" ? " …" : "."}
         </p>
       )}
       {back !== undefined && (
         <p role="status">
           {`${restoredText(back)}${step === "writes" ? " …" : "."}`}
-          {step === "idle" && back < count && " The others were on a lease, or exist again."}
+          {step === "idle" && back < count && " The others were attached to a lease, or exist again."}
         </p>
       )}
       {step === "done" && (
@@ -289,21 +289,21 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
       <ErrorBanner error={error} />
       {step === "idle" && (
         <button type="button" onClick={findRestorable}>
-          Find what is gone
+          Find deleted keys
         </button>
       )}
       {found !== undefined && (
         <p>
-          {formatCount(found.gone)} of {pluralize(found.scanned, "key")} {found.gone === 1 ? "is" : "are"} gone.
-          {found.leased > 0 && ` ${pluralize(found.leased, "more")} ended with a lease, and cannot come back.`}
+          {formatCount(found.gone)} of {pluralize(found.scanned, "key")} {found.gone === 1 ? "was" : "were"} deleted.
+          {found.leased > 0 && ` ${formatCount(found.leased)} more had a lease, and cannot be restored.`}
         </p>
       )}
       {step === "found" && found!.gone > 0 && mayWrite() && (
         <>
           <button type="button" class="main" onClick={write}>
-            Put back {pluralize(found!.gone, "key")}
+            Restore {pluralize(found!.gone, "key")}
           </button>
-          <p class="soft small">Keys that exist now stay as they are.</p>
+          <p class="soft small">Existing keys are not overwritten.</p>
         </>
       )}
       {back !== undefined && <p role="status">{`${restoredText(back)}${step === "writes" ? " …" : "."}`}</p>}

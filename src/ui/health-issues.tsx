@@ -13,7 +13,7 @@ export function HealthIssues({ found }: { readonly found: readonly HealthIssue[]
         <li key={first!.id} class={first!.severity}>
           <b>{sentence(first!)}</b>
           {others.length > 0 && (
-            <span class="soft"> The same is true of {others.map(({ member }) => member).join(" and ")}.</span>
+            <span class="soft"> Also affects {others.map(({ member }) => member).join(" and ")}.</span>
           )}
           <p class="soft">{first!.action}</p>
           {/* The commands apply only to quorate members. */}

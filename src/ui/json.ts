@@ -103,17 +103,17 @@ export function findSyntaxError(text: string): JsonSyntaxError | undefined {
     if (isEnd) open.pop();
     else if (expected === "a value" && (sign === "{" || sign === "[")) {
       open.push(sign === "{" ? "}" : "]");
-      expected = sign === "{" ? "a name in quotes" : "a value";
+      expected = sign === "{" ? "a property name in quotes" : "a value";
       isFirst = true;
       continue;
-    } else if (expected === "a name in quotes" && string !== undefined) {
+    } else if (expected === "a property name in quotes" && string !== undefined) {
       expected = "a colon";
       continue;
     } else if (
       (expected === "a colon" && sign === ":") ||
       (expected === "a comma" && sign === "," && end !== undefined)
     ) {
-      expected = sign === ":" || end === "]" ? "a value" : "a name in quotes";
+      expected = sign === ":" || end === "]" ? "a value" : "a property name in quotes";
       continue;
     } else if (expected !== "a value" || value === undefined) {
       if (sign !== "" && sign === end && text[at - 1] === ",") return { at: at - 1, expected: "no comma" };

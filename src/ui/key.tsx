@@ -215,10 +215,10 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       const revision = await save(client, key, seen, value);
       if (revision !== undefined) {
         changed(revision);
-        if (past !== undefined) restored("The value is back");
+        if (past !== undefined) restored("Value restored");
         return true;
       }
-      const why = "Somebody else has changed this key in the meantime.";
+      const why = "Conflict: another client changed this key.";
       setError(new Error(`${why} Nothing was written: compare, then save again.`));
     } catch (reason) {
       setError(reason as Error);
@@ -232,7 +232,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       <div class="one">
         <Title value={key} />
         <ErrorBanner error={readError ?? error} />
-        {(readError ?? error) === undefined && <p class="soft">Reading …</p>}
+        {(readError ?? error) === undefined && <p class="soft">Loading …</p>}
       </div>
     );
   }
@@ -242,7 +242,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       <KeyMetadata name={key} kv={kv} past={past} moments={moments} />
       {kv !== undefined && past === undefined && readable(key) !== undefined && (
         <details class="soft">
-          <summary>In a terminal</summary>
+          <summary>CLI command</summary>
           <Command text={`${ownCommand ?? "quorate"} get ${quoted(keyName(key))} --endpoints ${location.host}`} />
         </details>
       )}
@@ -276,13 +276,13 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             )}
             {mayEdit && past !== undefined && kv !== undefined && kv.modRevision !== newest?.modRevision && (
               <button type="button" onClick={() => write(kv.value)}>
-                Put back
+                Restore
               </button>
             )}
           </div>
           {confirmingDelete && newest !== undefined && (
             <p class="banner" role="status">
-              Programs will no longer find this key. You can put it back later, until its history is compacted.{" "}
+              Applications will no longer find this key. You can restore it until its history is compacted.{" "}
               <button
                 type="button"
                 onClick={async () => {
@@ -292,7 +292,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
                 Delete this key
               </button>
               <button type="button" onClick={() => setConfirmingDelete(false)}>
-                Keep it
+                Cancel
               </button>
             </p>
           )}
@@ -316,9 +316,9 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             />
           )}
         </section>
-        <section aria-label="What changed">
+        <section aria-label="History">
           <div class="bar">
-            <h2>What changed</h2>
+            <h2>History</h2>
           </div>
           <History
             known={known}
@@ -353,9 +353,9 @@ function KeyMetadata({ name, kv, past, moments }: KeyMetadataProps) {
   if (kv === undefined)
     return (
       <p class="facts">
-        {past === undefined ? "This key does not exist." : "This key did not exist then."}
+        {past === undefined ? "This key does not exist." : "This key did not exist at that revision."}
         <a class="main" href={`#/keys?${new URLSearchParams({ find: keyName(name) })}`}>
-          Find keys with this in their names
+          Search key names for this text
         </a>
       </p>
     );
@@ -373,7 +373,7 @@ function KeyMetadata({ name, kv, past, moments }: KeyMetadataProps) {
       </span>
       <span>
         {kv.lease === 0n ? (
-          "on no lease"
+          "no lease"
         ) : (
           <>
             lease <b class="mono">{BigInt.asUintN(64, kv.lease).toString(16)}</b>
@@ -409,12 +409,12 @@ function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
       </pre>
       {all > most && !isMasked && (
         <p class="soft small">
-          These are only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "letter")}.
+          Showing only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "character")}.
         </p>
       )}
       {(value.isMasked || reveals) && !isMasked && (
         <button type="button" class="link" onClick={toggle}>
-          {reveals ? "Hide what is secret" : "Show what is hidden"}
+          {reveals ? "Hide secrets" : "Show secrets"}
         </button>
       )}
     </>
@@ -451,7 +451,7 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
               <b>
                 {type === "delete"
                   ? expired
-                    ? "its lease ended"
+                    ? "lease expired"
                     : "deleted"
                   : now.version === 1
                     ? "created"
@@ -464,7 +464,7 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
               </span>
               {putBack !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
                 <button type="button" class="link" onClick={() => putBack(now.value)}>
-                  Put back
+                  Restore
                 </button>
               )}
             </div>
@@ -473,7 +473,7 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
                 before={() => text(prevKv)}
                 after={() => text(type === "put" ? now : undefined)}
                 inputs={[prevKv?.modRevision, reveals]}
-                same={prevKv === undefined ? "an empty value" : "the text is the same, or its secret changed"}
+                same={prevKv === undefined ? "an empty value" : "no visible change (a hidden secret may differ)"}
               />
             )}
           </li>
@@ -485,7 +485,7 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
         </button>
       ) : (
         last !== undefined &&
-        last.kv.version !== 1 && <p class="soft small">Older changes are compacted: the store no longer has them.</p>
+        last.kv.version !== 1 && <p class="soft small">Older versions were compacted and are no longer available.</p>
       )}
     </>
   );

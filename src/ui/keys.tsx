@@ -149,7 +149,7 @@ export function Keys({ address }: { readonly address: string }) {
       <div class={past === undefined ? "sheet keys" : "sheet keys past"}>
         <Tree address={address} past={past} revisions={revisions} />
         {address === "" ? (
-          <p class="one soft">Choose a key to see its value, and how it has changed.</p>
+          <p class="one soft">Select a key to see its value and its history.</p>
         ) : !isFolder ? (
           <KeyView key={address} name={key} past={past} revisions={revisions} {...callbacks} />
         ) : past === undefined ? (
@@ -264,7 +264,7 @@ function Tree({ address, past, revisions }: TreeProps) {
       <input
         class="mono"
         type="search"
-        placeholder="Any part of a name"
+        placeholder="Search key names"
         aria-label="Find keys"
         value={part}
         onInput={({ currentTarget }) => setPart(currentTarget.value)}
@@ -320,10 +320,10 @@ function Tree({ address, past, revisions }: TreeProps) {
           {progressOf(found)}
         </p>
       )}
-      {part === "" && response !== undefined && rows.length === 0 && <p class="soft empty">There is no key.</p>}
+      {part === "" && response !== undefined && rows.length === 0 && <p class="soft empty">No keys.</p>}
       {[...deletions.keys()].map((folder) => (
         <p key={folder} class="looked">
-          You have deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Bring it back</a>
+          You deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Restore it</a>
         </p>
       ))}
     </div>
@@ -333,11 +333,11 @@ function Tree({ address, past, revisions }: TreeProps) {
 function progressOf(found: SearchResult | undefined): string {
   if (found === undefined) return "";
   const { keys, scanned, state, error } = found;
-  if (error !== undefined) return "The search has stopped. You see the keys that begin with this.";
-  if (state === "looks") return `Looking: ${pluralize(scanned, "name")} so far …`;
+  if (error !== undefined) return "The search failed. Showing the keys with this prefix.";
+  if (state === "looks") return `Searching: ${pluralize(scanned, "name")} so far …`;
   return state === "done"
-    ? `All ${pluralize(scanned, "name")} were searched.`
-    : `These are the first ${keys.length}. Type more to find others.`;
+    ? `Searched ${pluralize(scanned, "name")}.`
+    : `Showing the first ${keys.length} matches. Type more to narrow the search.`;
 }
 
 /** Navigates to a key that does not exist yet, where the user can create it. */
@@ -395,8 +395,8 @@ function RevisionPicker({ name, revision, revisions, notice: news, drag, choose 
     <div class="time" ref={place}>
       <button
         type="button"
-        aria-label="One revision back"
-        title="One revision back"
+        aria-label="Previous revision"
+        title="Previous revision"
         disabled={revisions === undefined}
         onClick={() => choose(limited(at - 1))}
       >
@@ -404,7 +404,7 @@ function RevisionPicker({ name, revision, revisions, notice: news, drag, choose 
       </button>
       <input
         type="range"
-        aria-label="Look at the store as it was"
+        aria-label="Revision"
         disabled={revisions === undefined}
         aria-valuetext={revision === undefined ? "now" : `revision ${revision}, ${timeOf(moments, revision)}`}
         min={first}
@@ -417,16 +417,16 @@ function RevisionPicker({ name, revision, revisions, notice: news, drag, choose 
       <output>
         {revision === undefined ? (
           <>
-            <b>{news || `The store as ${revisions?.isStale === true ? "this member has it" : "it is now"}`}.</b>{" "}
-            <span class="soft">{news === "" ? "Drag to see it as it was." : "You see the store as it is now."}</span>
+            <b>{news || (revisions?.isStale === true ? "This member's latest revision" : "Current revision")}.</b>{" "}
+            <span class="soft">
+              {news === "" ? "Drag the slider to see past revisions." : "Showing the current revision."}
+            </span>
           </>
         ) : (
           <>
-            <b>
-              The store {timeOf(moments, revision)}, at revision {formatCount(revision)}.
-            </b>{" "}
+            <b>{[`Revision ${formatCount(revision)}`, timeOf(moments, revision)].filter(Boolean).join(", ")}.</b>{" "}
             <a href={`#/changes?${new URLSearchParams({ at: String(revision + 1), find: name })}`}>
-              What has changed since
+              Changes since then
             </a>{" "}
             <button type="button" class="link" onClick={() => choose(undefined)}>
               Back to now

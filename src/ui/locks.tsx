@@ -128,7 +128,7 @@ export function Locks() {
       <div class="locks">
         <section>
           <div class="head">
-            <h2>Who has it, and who waits</h2>
+            <h2>Locks and elections</h2>
           </div>
           <div class="sheet">
             {response?.queues.map(({ name, token, since, contenders: places, count }) => (
@@ -136,13 +136,13 @@ export function Locks() {
                 <h3>
                   <span class="key">{keyName(name.subarray(0, -1))}</span>{" "}
                   <span class="soft">
-                    {since !== undefined && `since ${timeOf(moments, since)}, `}token {formatCount(token)}
+                    {since !== undefined && `since ${timeOf(moments, since)}, `}fencing token {formatCount(token)}
                   </span>
                 </h3>
                 <ol>
                   {places.map((place, i) => (
                     <li key={place.who} class={i === 0 ? "holds" : ""}>
-                      <span class="turn" role="img" aria-label={i === 0 ? "has it" : `waits as number ${i}`}>
+                      <span class="turn" role="img" aria-label={i === 0 ? "holder" : `waiter ${i}`}>
                         {i === 0 ? "●" : i}
                       </span>
                       <span class="key">{place.who}</span>
@@ -150,24 +150,28 @@ export function Locks() {
                     </li>
                   ))}
                 </ol>
-                {count > places.length && <p class="soft small">{pluralize(count - places.length, "more")} wait.</p>}
+                {count > places.length && (
+                  <p class="soft small">and {pluralize(count - places.length, "more waiter")}</p>
+                )}
               </div>
             ))}
             {response !== undefined && response.left > 0 && (
-              <p class="soft empty">{pluralize(response.left, "more lock")} or elections are not shown.</p>
+              <p class="soft empty">
+                {pluralize(response.left, "more lock or election", "more locks or elections")} not shown.
+              </p>
             )}
-            {response?.queues.length === 0 && <p class="soft empty">There is no lock or election to show.</p>}
+            {response?.queues.length === 0 && <p class="soft empty">No locks or elections.</p>}
           </div>
         </section>
         <section>
           <div class="head">
-            <h2>Leases</h2> <span class="soft">those that end first</span>
+            <h2>Leases</h2> <span class="soft">next to expire first</span>
           </div>
           <table class="sheet rows">
             <thead>
               <tr>
-                <th>what ends with it</th>
-                <th>time left</th>
+                <th>attached keys</th>
+                <th>remaining TTL</th>
               </tr>
             </thead>
             <tbody>
@@ -193,11 +197,11 @@ export function Locks() {
           {response !== undefined && (response.more || response.leases.length > MAX_LEASES) && (
             <p class="soft empty">
               {response.more
-                ? "There are more leases than the page can read, so it may not show all locks."
-                : `${pluralize(response.leases.length - MAX_LEASES, "more lease")} end later.`}
+                ? "There are more leases than the web UI can load, so some locks may be missing."
+                : `${pluralize(response.leases.length - MAX_LEASES, "more lease")} will expire later.`}
             </p>
           )}
-          {response?.leases.length === 0 && <p class="soft empty">There is no lease to show.</p>}
+          {response?.leases.length === 0 && <p class="soft empty">No leases.</p>}
         </section>
       </div>
     </>
@@ -207,8 +211,15 @@ export function Locks() {
 function TimeLeft({ ttl, grantedTtl }: Pick<QueuedSession, "ttl" | "grantedTtl">) {
   return (
     <span class="left">
-      <meter min={0} low={grantedTtl / 3} optimum={grantedTtl} max={grantedTtl} value={ttl} aria-label="Time left" />
-      <span>{ttl <= 0 ? "over" : ttl < 120 ? `${ttl} s` : duration(ttl * 1_000)}</span>
+      <meter
+        min={0}
+        low={grantedTtl / 3}
+        optimum={grantedTtl}
+        max={grantedTtl}
+        value={ttl}
+        aria-label="Remaining TTL"
+      />
+      <span>{ttl <= 0 ? "expired" : ttl < 120 ? `${ttl} s` : duration(ttl * 1_000)}</span>
     </span>
   );
 }

@@ -36,14 +36,14 @@ type ViewName = keyof typeof VIEWS;
 const UNKNOWN: ServerInfo = { mode: "read", isEtcd: false, version: "", user: undefined };
 
 const SHORTCUTS: readonly (readonly [string, string])[] = [
-  ["1 to 4", "the parts of this page"],
+  ["1 to 4", "switch views"],
   ["/", "go to a key"],
-  ["arrows, Enter", "move in the tree, open a folder or a key"],
-  ["a letter", "in the tree: go to the next name that begins with it"],
-  ["Ctrl + Enter", "save while you edit"],
-  ["h", "hide all values, for a shared screen"],
-  ["t", "light or dark"],
-  ["?", "this list"],
+  ["arrows, Enter", "navigate the tree, open a folder or a key"],
+  ["a letter", "in the tree: jump to the next name with that initial"],
+  ["Ctrl + Enter", "save in the editor"],
+  ["h", "hide all values, for screen sharing"],
+  ["t", "toggle the light or dark theme"],
+  ["?", "show this list"],
 ];
 
 /** The web UI follows the system theme until the user chooses one here. */
@@ -134,8 +134,8 @@ function App() {
     const checkServer = async (): Promise<void> => {
       const now = await fetchServerInfo();
       release.current ??= now === "login" ? undefined : now.version;
-      if (now === "login") setStale("You have to log in again before this page gets an answer.");
-      else if (now.version !== release.current) setStale("The member runs another release than this page.");
+      if (now === "login") setStale("Your session has expired. Log in again to continue.");
+      else if (now.version !== release.current) setStale("The member runs a different version than this web UI.");
       else setServed(now);
     };
     // If the server does not respond, the client keeps retrying.
@@ -191,7 +191,7 @@ function App() {
           <Logo />
           quorate
         </span>
-        <nav aria-label="Parts">
+        <nav aria-label="Views">
           {names.map((name) => (
             <a key={name} href={`#/${name}`} aria-current={name === view ? "page" : undefined}>
               {VIEWS[name]}
@@ -209,7 +209,7 @@ function App() {
           <kbd aria-hidden="true">/</kbd>
         </form>
         <span class="mode soft">
-          {isMasked ? "values hidden" : { edit: "", read: "read only", status: "status only", off: "" }[mode]}
+          {isMasked ? "values hidden" : { edit: "", read: "read-only", status: "status only", off: "" }[mode]}
         </span>
         {user !== undefined && hadAccess && <span class="user">{user}</span>}
         {login !== undefined && hadAccess && (
@@ -217,15 +217,15 @@ function App() {
             Log out
           </button>
         )}
-        <span title="The time zone of all times here">{/GMT\S*/.exec(String(new Date()))?.[0]}</span>
-        <button type="button" class="icon" aria-label="Light or dark" title="Light or dark (t)" onClick={toggleTheme}>
+        <span title="All times are in this time zone">{/GMT\S*/.exec(String(new Date()))?.[0]}</span>
+        <button type="button" class="icon" aria-label="Toggle theme" title="Toggle theme (t)" onClick={toggleTheme}>
           ◐
         </button>
         <button
           type="button"
           class="icon"
-          aria-label="Keyboard"
-          title="Keyboard (?)"
+          aria-label="Keyboard shortcuts"
+          title="Keyboard shortcuts (?)"
           onClick={() => help.current?.showModal()}
         >
           ?
@@ -236,14 +236,14 @@ function App() {
           <p class="banner" role="alert">
             {stale}{" "}
             <button type="button" onClick={() => location.reload()}>
-              Load the page again
+              Reload
             </button>
           </p>
         )}
         {disconnectedAt !== undefined && (
           <p class="banner" role="status">
-            There is no connection to {members.find(({ id }) => id === own)?.name || "the member"}. The page goes on
-            trying. {others.length > 0 && "The other members have the same page:"}
+            No connection to {members.find(({ id }) => id === own)?.name || "the member"}. Reconnecting.{" "}
+            {others.length > 0 && "The other members also serve the web UI:"}
             {others.map(({ id, name, clientUrls }) => (
               <a key={String(id)} href={`${httpUrl(clientUrls[0]!)}/ui/${location.hash}`}>
                 {name}
@@ -272,7 +272,7 @@ function App() {
         )}
       </main>
       <dialog ref={help} aria-labelledby="keyboard">
-        <h2 id="keyboard">Keyboard</h2>
+        <h2 id="keyboard">Keyboard shortcuts</h2>
         <dl>
           {SHORTCUTS.map(([key, what]) => [
             <dt key={key}>
@@ -305,7 +305,7 @@ function Login({ notify }: { readonly notify: (login: readonly [string, string])
   return (
     <form class="sheet login" onSubmit={logIn}>
       <h1>Log in</h1>
-      <p class="soft">This cluster has users. You can do here what your user may do.</p>
+      <p class="soft">Authentication is enabled. Your user's permissions apply in the web UI.</p>
       <label>
         Name{" "}
         <input

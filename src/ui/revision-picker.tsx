@@ -79,8 +79,7 @@ export function useRevisions(): { readonly revisions: Revisions | undefined; rea
 
 export const StaleBanner = () => (
   <p class="banner" role="status">
-    <b>Maybe old.</b> This member has no contact with a majority of the members. You see what it has, and nobody can
-    write.
+    <b>Data may be stale.</b> This member cannot reach a quorum. You see its local data, and writes are unavailable.
   </p>
 );
 
@@ -94,7 +93,7 @@ interface TimeFieldProps {
 export function TimeField({ text, moments, choose }: TimeFieldProps) {
   if (moments.length === 0) return null;
   return (
-    <label title="A time of the last hour">
+    <label title="A time within the last hour">
       {text}{" "}
       <input
         type="time"

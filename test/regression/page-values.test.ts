@@ -58,7 +58,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const page = await browser.page();
     const at = `${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/`;
     await page.goto(`${at}long`);
-    await page.getByText("only the first 65,536 of 70,000 letters").waitFor();
+    await page.getByText("only the first 65,536 of 70,000 characters").waitFor();
     await page.goto(`${at}blob`);
     await page.getByText("only the first 4,096 of 9,000 bytes").waitFor();
   });
@@ -80,12 +80,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await cluster.goto(`${at}/cluster`);
     const value = values.getByLabel("The value", { exact: true });
     await value.getByText("old").waitFor();
-    await cluster.getByText(`${first!.name} leads.`).waitFor();
+    await cluster.getByText(`${first!.name} is the leader.`).waitFor();
     for (const page of [values, cluster]) await translate(page);
     await client.put("price", "new");
     await first!.client().moveLeader(next!.id);
     await value.getByText("new").waitFor();
-    await cluster.getByText(`${next!.name} leads.`).waitFor();
+    await cluster.getByText(`${next!.name} is the leader.`).waitFor();
     expect(await value.textContent()).toBe("new");
     // The page forbids it. Without that, a browser would replace the texts that the page changes later.
     await values.evaluate('document.documentElement.removeAttribute("translate")');
@@ -100,8 +100,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     }
     const page = await browser.page();
     await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
-    await page.getByText("2 more locks or elections are not shown.").waitFor();
-    await page.getByText("2 more leases end later.").waitFor();
+    await page.getByText("2 more locks or elections not shown.").waitFor();
+    await page.getByText("2 more leases will expire later.").waitFor();
   });
 
   test("a key that is written often is read as far as it is shown", async () => {

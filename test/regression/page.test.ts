@@ -32,7 +32,7 @@ async function memberWithKeys(options?: NodeOptions): Promise<Node> {
   return node;
 }
 
-const editor = (page: Page) => page.getByRole("textbox", { name: "The new value" });
+const editor = (page: Page) => page.getByRole("textbox", { name: "New value" });
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
   test("a browser that blocks site data shows the page", async () => {
@@ -53,7 +53,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
   test("a page that is older than its member says so", async () => {
     const { node, page } = await open("cluster");
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     // The next member at this address has another release.
     await page.route("**/ui/", async (route) => {
       const response = await route.fetch().catch(() => undefined);
@@ -62,10 +62,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     });
     const port = new URL(node.clientUrl!).port;
     await node.close();
-    await page.getByText("There is no connection to").waitFor();
+    await page.getByText("No connection to").waitFor();
     await openNode({ listenClientUrl: `ws://127.0.0.1:${port}` });
-    await page.getByText("The member runs another release than this page.").waitFor();
-    await page.getByRole("button", { name: "Load the page again" }).waitFor();
+    await page.getByText("The member runs a different version than this web UI.").waitFor();
+    await page.getByRole("button", { name: "Reload" }).waitFor();
   });
 
   test("when its member dies, the page says at once that its figures are old, and leads to the other members", async () => {
@@ -83,15 +83,15 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     // The page's next question never comes.
     await page.addInitScript("const after = setTimeout; setTimeout = (f, ms) => (ms >= 5000 ? 0 : after(f, ms))");
     await page.goto(`${own!.clientUrl!.replace("ws:", "http:")}/ui/#/cluster`);
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     await own!.close();
-    await page.getByRole("heading", { name: /^There is no answer since \d.*These figures are old\.$/ }).waitFor();
+    await page.getByRole("heading", { name: /^No response since \d.*These metrics are stale\.$/ }).waitFor();
     await page.getByRole("link", { name: "n2" }).click();
     await page.waitForURL(`${other!.clientUrl!.replace("ws:", "http:")}/ui/#/cluster`);
     await page.getByText("n1 does not answer.").first().waitFor();
     // Nobody can write, but one sees what happened before.
     await page.getByRole("link", { name: "Changes" }).click();
-    await page.getByText("Maybe old.").waitFor();
+    await page.getByText("Data may be stale.").waitFor();
     await page.getByRole("link", { name: "price" }).waitFor();
   });
 
@@ -121,12 +121,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const port = await listen(proxy);
     const page = await browser.page();
     await page.goto(`http://127.0.0.1:${port}/ui/#/cluster`);
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     isIn = false;
     for (const socket of sockets) socket.destroy();
-    await page.getByText("You have to log in again").waitFor();
+    await page.getByText("Your session has expired").waitFor();
     // Old figures are no proof that the cluster works.
-    await page.getByRole("heading", { name: "These figures are old." }).waitFor();
+    await page.getByRole("heading", { name: "These metrics are stale." }).waitFor();
   });
 
   test("what somebody has written and not saved survives a way back, and is not closed without a question", async () => {
@@ -239,9 +239,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       delete Promise.try; delete Promise.withResolvers; delete URL.canParse; delete URL.parse;`);
     await page.reload();
     for (const [part, sign] of [
-      ["cluster", "The cluster works."],
+      ["cluster", "The cluster is available."],
       ["keys/shop/price", "version 1"],
-      ["locks", "There is no lock"],
+      ["locks", "No locks or elections."],
       ["changes", "shop/stock"],
     ]) {
       await page.evaluate(`location.hash = "#/${part}"`);
@@ -257,19 +257,19 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const { page } = await open("keys/limits", {}, node);
     await page.getByRole("button", { name: "Edit" }).click();
     await editor(page).fill('{"a":1,"b":3}');
-    expect(await page.getByText("This is no JSON.").count()).toBe(0);
+    expect(await page.getByText("Invalid JSON.").count()).toBe(0);
     await editor(page).fill('{"a":1 "b":3}');
-    await page.getByText("This is no JSON. Line 1 needs a comma or }").waitFor();
+    await page.getByText("Invalid JSON. Line 1: expected a comma or }").waitFor();
     await editor(page).fill('{\n  "a": 1\n\n  "b": 3\n}');
-    await page.getByText("Line 2 needs a comma or }").waitFor();
+    await page.getByText("Line 2: expected a comma or }").waitFor();
     await page.getByRole("button", { name: '"a": 1⏎', exact: true }).waitFor();
     await editor(page).fill('{\n  "a": 1,\n}');
-    await page.getByText('Line 2 needs no comma here: "a": 1,').waitFor();
+    await page.getByText('Line 2: expected no comma here: "a": 1,').waitFor();
     await editor(page).fill('{"a":1 "b":3}');
     await page.getByRole("button", { name: "Save" }).click();
-    await page.getByText("This key held JSON.").waitFor();
+    await page.getByText("The stored value is JSON.").waitFor();
     expect((await node.client().get("limits")).kvs[0]!.text()).toBe('{"a":1,"b":2}');
-    await page.getByRole("button", { name: "Save it all the same" }).click();
+    await page.getByRole("button", { name: "Save anyway" }).click();
     await page.getByText("version 2").first().waitFor();
     expect((await node.client().get("limits")).kvs[0]!.text()).toBe('{"a":1 "b":3}');
   });
@@ -296,8 +296,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
     await page.getByRole("button", { name: "Edit" }).click();
     await editor(page).fill("a long text");
-    await page.getByRole("button", { name: "Put back" }).click();
-    await page.getByText("Somebody has changed this key since").waitFor();
+    await page.getByRole("button", { name: "Restore" }).click();
+    await page.getByText("Conflict: another client changed this key").waitFor();
     expect(await editor(page).inputValue()).toBe("a long text");
   });
 
@@ -333,7 +333,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
   test("with a zoom of 400 %, nothing is wider than the window, and the header makes room", async () => {
     const { page } = await open("cluster", { viewport: { width: 320, height: 256 } });
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(320);
     expect(await page.evaluate('getComputedStyle(document.querySelector("header")).position')).toBe("static");
   });
@@ -357,7 +357,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("button", { name: "Delete this key" }).click();
     await page.getByText("This key does not exist.").waitFor();
     expect((await node.client().get("shop/new")).count).toBe(0);
-    await page.getByRole("button", { name: "Put back" }).click();
+    await page.getByRole("button", { name: "Restore" }).click();
     await page.getByText("version 1").first().waitFor();
   });
 
@@ -368,17 +368,17 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("button", { name: "Delete this folder" }).click();
     await page.getByText("This deletes 2 keys.").waitFor();
     await page.getByRole("button", { name: "Delete 2 keys" }).click();
-    await page.getByText("2 keys are deleted.").waitFor();
+    await page.getByText("2 keys deleted.").waitFor();
     const keys = async () => (await node.client().get("shop", { prefix: true })).kvs.map(({ key }) => key.length);
     expect(await keys()).toEqual(["shopping".length]);
     // Most people look at something else before they notice their mistake.
     await page.getByRole("treeitem", { name: "shopping" }).click();
     await page.getByText("version 1").first().waitFor();
-    await page.getByRole("link", { name: "Bring it back" }).click();
+    await page.getByRole("link", { name: "Restore it" }).click();
     await page.getByRole("button", { name: "Undo" }).click();
-    await page.getByText("2 keys are back.").waitFor();
+    await page.getByText("2 keys restored.").waitFor();
     expect(await keys()).toHaveLength(3);
-    await page.getByRole("link", { name: "Bring it back" }).waitFor({ state: "detached" });
+    await page.getByRole("link", { name: "Restore it" }).waitFor({ state: "detached" });
     await page.getByRole("treeitem", { name: "shop/ 2" }).waitFor();
   });
 
@@ -419,9 +419,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await client.put("list/2999", "new");
     deletes = false;
     goOn();
-    await page.getByText("1,102 keys are deleted.").waitFor();
+    await page.getByText("1,102 keys deleted.").waitFor();
     await page.getByRole("button", { name: "Undo" }).click();
-    await page.getByText("1,101 keys are back. The others were on a lease, or exist again.").waitFor();
+    await page.getByText("1,101 keys restored. The others were attached to a lease, or exist again.").waitFor();
     const { kvs } = await client.get("list/", { prefix: true });
     expect(kvs.filter((kv) => kv.text() === "new").map((kv) => kv.keyText())).toEqual(["list/2050", "list/2999"]);
     expect(kvs).toHaveLength(1_101);
@@ -430,11 +430,11 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
   test("a key has the command that reads it", async () => {
     const { node, page } = await open("keys/shop/price");
     const { host } = new URL(node.clientUrl!);
-    await page.getByText("In a terminal").click();
+    await page.getByText("CLI command").click();
     await page.getByText(`quorate get shop/price --endpoints ${host}`).waitFor();
     await node.client().put("it's", "1");
     await page.goto(page.url().replace("shop/price", "it's"));
-    await page.getByText("In a terminal").click();
+    await page.getByText("CLI command").click();
     await page.getByText(`quorate get 'it'\\''s' --endpoints ${host}`).waitFor();
   });
 
@@ -446,7 +446,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.mouse.move(before!.x + before!.width - 4, before!.y + before!.height / 2);
     await page.mouse.down();
     await page.mouse.move(before!.x + before!.width / 2, before!.y + before!.height / 2);
-    await page.getByRole("link", { name: "What has changed since" }).waitFor();
+    await page.getByRole("link", { name: "Changes since then" }).waitFor();
     expect(await slider.boundingBox()).toEqual(before);
     await page.mouse.up();
   });
@@ -469,7 +469,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("textbox", { name: "Go to a key" }).fill("pri");
     await page.keyboard.press("Enter");
     await page.getByRole("button", { name: "Create" }).waitFor();
-    await page.getByRole("link", { name: "Find keys with this in their names" }).click();
+    await page.getByRole("link", { name: "Search key names for this text" }).click();
     await page.getByRole("treeitem", { name: "shop/price" }).click();
     await page.getByText("version 1").waitFor();
   });

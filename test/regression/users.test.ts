@@ -347,7 +347,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     };
     const [known, stranger] = await Promise.all([open("--user", `ann:${PASSWORD}`), open()]);
     await known.getByRole("treeitem", { name: "price" }).waitFor();
-    await stranger.getByText("This cluster has users.").waitFor();
+    await stranger.getByText("Authentication is enabled.").waitFor();
   });
 
   test("if users are switched on while somebody edits a key, the page asks for a login and keeps the text", async () => {
@@ -357,15 +357,15 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const page = await browser.page();
     await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);
     await page.getByRole("button", { name: "Edit" }).click();
-    const text = page.getByRole("textbox", { name: "The new value" });
+    const text = page.getByRole("textbox", { name: "New value" });
     await text.fill("2");
     await enableUsers(root);
-    await page.getByText("This cluster has users.").waitFor();
+    await page.getByText("Authentication is enabled.").waitFor();
     expect(await page.getByText("user name is empty").count()).toBe(0);
     await page.getByLabel("Name").fill("root");
     await page.getByLabel("Password").fill(PASSWORD);
     await page.getByRole("button", { name: "Log in" }).click();
-    await page.getByText("This cluster has users.").waitFor({ state: "detached" });
+    await page.getByText("Authentication is enabled.").waitFor({ state: "detached" });
     expect(await text.inputValue()).toBe("2");
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("version 2").first().waitFor();

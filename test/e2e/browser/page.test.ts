@@ -122,9 +122,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await client.put("shop/price", "1");
       const page = await open(cluster.members[0]!, "keys/shop/price");
       await page.getByRole("button", { name: "Edit" }).click();
-      await page.getByRole("textbox", { name: "The new value" }).fill("mine");
+      await page.getByRole("textbox", { name: "New value" }).fill("mine");
       await client.put("shop/price", "theirs");
-      await page.getByText("Somebody has changed this key since").waitFor();
+      await page.getByText("Conflict: another client changed this key").waitFor();
       await page.getByRole("row", { name: "- theirs + mine" }).waitFor();
       expect(await page.getByRole("button", { name: "Save" }).isDisabled()).toBe(true);
       await page.getByRole("button", { name: "Keep mine" }).click();
@@ -138,12 +138,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await client.delete("lost/key");
       const page = await open(cluster.members[0]!, "keys/lost/");
       await page.getByText("This key does not exist.").waitFor();
-      await page.getByRole("button", { name: "One revision back" }).click();
+      await page.getByRole("button", { name: "Previous revision" }).click();
       // The address has the revision.
       await page.reload();
       await page.getByRole("treeitem", { name: "key" }).click();
-      await page.getByRole("region", { name: "Value" }).getByRole("button", { name: "Put back" }).click();
-      await page.getByText("The value is back. You see the store as it is now.").waitFor();
+      await page.getByRole("region", { name: "Value" }).getByRole("button", { name: "Restore" }).click();
+      await page.getByText("Value restored. Showing the current revision.").waitFor();
       await page.getByText("created").first().waitFor();
       expect((await client.get("lost/key")).kvs[0]!.text()).toBe("precious");
     });
@@ -155,9 +155,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       acquireLock(client, "jobs/nightly", { signal: over.signal }).catch(() => {});
       const page = await open(cluster.members[0]!, "locks");
       await page.getByRole("heading", { name: "jobs/nightly" }).waitFor();
-      await page.getByRole("img", { name: "has it" }).waitFor();
-      await page.getByRole("img", { name: "waits as number 1" }).waitFor();
-      await page.getByText(/^since (about|before) \d\d:\d\d, token/).waitFor();
+      await page.getByRole("img", { name: "holder" }).waitFor();
+      await page.getByRole("img", { name: "waiter 1" }).waitFor();
+      await page.getByText(/^since (about|before) \d\d:\d\d, fencing token/).waitFor();
     });
 
     test("a key is found by any part of its name, in small answers", async () => {
@@ -167,7 +167,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.goto(`${addressOf(cluster.members[0]!)}#/keys`);
       await page.getByRole("searchbox").fill("042/1");
       await page.getByRole("treeitem", { name: "sensors/042/107" }).click();
-      await page.getByText("These are the first 100.").waitFor();
+      await page.getByText("Showing the first 100 matches.").waitFor();
       await page.getByText("version 1").waitFor();
       expect(Math.max(...sizes)).toBeLessThan(100_000);
       // A colleague who opens the same address sees the same.
@@ -191,12 +191,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
         .getByRole("link")
         .click();
       await page.getByText(/^(about|before) \d\d:\d\d$/).waitFor();
-      await page.getByRole("button", { name: "Put back" }).click();
+      await page.getByRole("button", { name: "Restore" }).click();
       await page.getByText("version 3").first().waitFor();
       expect((await client.get("fees/card")).kvs[0]!.text()).toBe("2 %");
       await page.getByLabel("at", { exact: true }).fill(longAgo);
-      await page.getByText("This key did not exist then.").waitFor();
-      await page.getByText(/^The store (about|before) \d\d:\d\d, at revision/).waitFor();
+      await page.getByText("This key did not exist at that revision.").waitFor();
+      await page.getByText(/^Revision [\d,]+, (about|before) \d\d:\d\d\./).waitFor();
     });
 
     test("it shows the leader, and the next one as soon as the members have elected it", async () => {
@@ -205,13 +205,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       const [one, other] = members.filter((member) => member !== leader);
       const page = await open(one!, "cluster", {}, NO_TIMERS);
       const leads = ({ name }: { readonly name: string }) =>
-        page.getByRole("row", { name: new RegExp(`^${name}\\s*leads`) });
+        page.getByRole("row", { name: new RegExp(`^${name}\\s*leader`) });
       await leads(leader).waitFor();
-      await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+      await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
       leader.process.kill("SIGKILL");
       await leads(one!).or(leads(other!)).waitFor();
       await page.getByText(`${leader.name} does not answer.`).first().waitFor();
-      await page.getByRole("img", { name: "does not answer" }).waitFor();
+      await page.getByRole("img", { name: "unreachable" }).waitFor();
     });
 
     test("without a majority, it says that nobody can write, and shows what its member has", async () => {
@@ -225,7 +225,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       const page = await open(last, "cluster", {}, NO_TIMERS);
       const keys = await open(last, "keys/z/last", {}, NO_TIMERS);
       const changes = await open(last, "changes", {}, NO_TIMERS);
-      await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+      await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
       await keys.getByRole("treeitem", { name: "last", selected: true }).waitFor();
       await isLive(changes);
       // This page has no connection while the majority is lost.
@@ -240,23 +240,23 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
         cut = () => void socket.close();
       });
       await away.goto(`${addressOf(last)}#/cluster`);
-      await away.getByRole("heading", { name: "The cluster works." }).waitFor();
+      await away.getByRole("heading", { name: "The cluster is available." }).waitFor();
       cut!();
-      await away.getByText("There is no connection to").waitFor();
+      await away.getByText("No connection to").waitFor();
       for (const member of members) if (member !== last) member.process.kill("SIGKILL");
       await page.getByRole("heading", { name: "nobody can write" }).waitFor();
       back();
       await away.getByRole("heading", { name: "nobody can write" }).waitFor();
-      for (const each of [keys, changes]) await each.getByText("Maybe old.").waitFor();
+      for (const each of [keys, changes]) await each.getByText("Data may be stale.").waitFor();
       await page.goto(`${addressOf(last)}#/keys/z/last`);
-      await page.getByText("Maybe old.").waitFor();
+      await page.getByText("Data may be stale.").waitFor();
       await page.getByRole("region", { name: "Value" }).getByText("found").waitFor();
       await page.getByRole("treeitem", { name: "last", selected: true }).waitFor();
       expect(await page.getByRole("button", { name: "Edit" }).count()).toBe(0);
       await page.getByRole("link", { name: "Locks" }).click();
       await page.getByText("no leader: 1 of 3 members answers").waitFor({ timeout: 4_000 });
       await page.getByRole("link", { name: "Changes" }).click();
-      await page.getByText("Maybe old.").waitFor();
+      await page.getByText("Data may be stale.").waitFor();
     });
   });
 
@@ -319,7 +319,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.reload();
     await expect.poll(names).toEqual(["c", "b", ...last(10)]);
     const find = async (prefix: string) => {
-      await page.getByRole("textbox", { name: "Keys that begin with" }).fill(prefix);
+      await page.getByRole("textbox", { name: "Key prefix" }).fill(prefix);
       await page.keyboard.press("Enter");
     };
     await find("other");
@@ -340,7 +340,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       socket.onMessage((message) => (holds ? void held.push(() => server.send(message)) : server.send(message)));
     });
     await page.goto(`${addressOf(node)}#/cluster`);
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     holds = true;
     await page.goto(`${addressOf(node)}#/changes`);
     await page.getByText("connecting").waitFor();
@@ -360,7 +360,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await client.put(key, "1");
       await page.getByRole("link", { name: key, exact: true }).waitFor();
     }
-    await page.getByRole("textbox", { name: "Keys that begin with" }).fill("shop/");
+    await page.getByRole("textbox", { name: "Key prefix" }).fill("shop/");
     await page.keyboard.press("Enter");
     await page.getByRole("link", { name: "other", exact: true }).waitFor({ state: "detached" });
     await page.getByRole("link", { name: "shop/price", exact: true }).waitFor();
@@ -373,13 +373,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const page = await open(node, "keys/shop/config");
     await page.getByText('"limit": 1').first().waitFor();
     expect(await page.locator("main").textContent()).not.toContain("sk_live");
-    await page.getByRole("button", { name: "Show what is hidden" }).click();
+    await page.getByRole("button", { name: "Show secrets" }).click();
     await page.getByText("sk_live_2").first().waitFor();
     await page.keyboard.press("h");
     await page.getByText("values hidden").waitFor();
     expect(await page.locator("main").textContent()).not.toMatch(/sk_live|limit/);
     await page.getByRole("button", { name: "Edit" }).click();
-    expect(await page.getByRole("textbox", { name: "The new value" }).inputValue()).toContain("sk_live_2");
+    expect(await page.getByRole("textbox", { name: "New value" }).inputValue()).toContain("sk_live_2");
   });
 
   test("each key of a folder can be reached, also behind the first thousand", async () => {
@@ -406,7 +406,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const { node, client } = await member();
     for (let i = 1; i <= 25; i++) await client.put("counter", `line\n${i}`);
     const page = await open(node, "keys/counter");
-    const changes = page.getByRole("region", { name: "What changed" });
+    const changes = page.getByRole("region", { name: "History" });
     for (const [count, last] of [
       [10, "version 16"],
       [20, "version 6"],
@@ -447,7 +447,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     let size = 0;
     page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => void (size += payload.length)));
     await page.goto(`${addressOf(node)}#/keys/counter`);
-    const changes = page.getByRole("region", { name: "What changed" });
+    const changes = page.getByRole("region", { name: "History" });
     await changes.getByText("deleted", { exact: true }).waitFor();
     await changes.getByText("version 300", { exact: true }).waitFor();
     expect(size).toBeLessThan(100_000);
@@ -470,16 +470,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const page = await open(node, "keys/shop/features");
     await page.getByRole("button", { name: "Edit" }).click();
     const download = page.waitForEvent("download");
-    await page.getByRole("link", { name: "Save as a file" }).click();
+    await page.getByRole("link", { name: "Download" }).click();
     expect((await download).suggestedFilename()).toBe("features");
     expect(await text(await (await download).createReadStream())).toBe(value);
     const put = async (content: string) => {
       const file = { name: "features", mimeType: "", buffer: Buffer.from(content) };
-      await page.getByLabel("Put from a file").setInputFiles(file);
+      await page.getByLabel("Upload a file").setInputFiles(file);
       await page.getByRole("button", { name: "Save", exact: true }).click();
     };
     await put("{");
-    await page.getByText("This key held JSON.").waitFor();
+    await page.getByText("The stored value is JSON.").waitFor();
     await put(`${value}\n`);
     await page.getByText("version 2").first().waitFor();
     expect((await client.get("shop/features")).kvs[0]!.text()).toBe(`${value}\n`);
@@ -569,13 +569,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await client.delete("shop/carts/", { prefix: true });
     await client.put("shop/carts/7", "new");
     const page = await open(node, "keys", { viewport: { width: 400, height: 640 } });
-    for (let i = 0; i < 2; i++) await page.getByRole("button", { name: "One revision back" }).click();
+    for (let i = 0; i < 2; i++) await page.getByRole("button", { name: "Previous revision" }).click();
     await page.getByRole("treeitem", { name: "shop/" }).click();
     await page.getByRole("treeitem", { name: "carts/ 151" }).click();
-    await page.getByRole("button", { name: "Find what is gone" }).click();
-    await page.getByText("149 of 151 keys are gone. 1 more ended with a lease").waitFor();
-    await page.getByRole("button", { name: "Put back 149 keys" }).click();
-    const news = page.getByText("149 keys are back. You see the store as it is now.");
+    await page.getByRole("button", { name: "Find deleted keys" }).click();
+    await page.getByText("149 of 151 keys were deleted. 1 more had a lease").waitFor();
+    await page.getByRole("button", { name: "Restore 149 keys" }).click();
+    const news = page.getByText("149 keys restored. Showing the current revision.");
     await news.waitFor();
     await page.getByRole("treeitem", { name: "carts/ 150", selected: true }).waitFor();
     // People without a mouse go on from here.
@@ -595,12 +595,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     for (const key of keys) await client.put(key, "full");
     await client.delete("bag/", { prefix: true });
     const page = await open(node, "keys");
-    await page.getByRole("button", { name: "One revision back" }).click();
+    await page.getByRole("button", { name: "Previous revision" }).click();
     await page.getByRole("treeitem", { name: "bag/" }).click();
-    await page.getByRole("button", { name: "Find what is gone" }).click();
-    await page.getByText("61 of 61 keys are gone.").waitFor();
-    await page.getByRole("button", { name: "Put back 61 keys" }).dblclick();
-    await page.getByText("61 keys are back.").waitFor();
+    await page.getByRole("button", { name: "Find deleted keys" }).click();
+    await page.getByText("61 of 61 keys were deleted.").waitFor();
+    await page.getByRole("button", { name: "Restore 61 keys" }).dblclick();
+    await page.getByText("61 keys restored.").waitFor();
     expect((await client.get("bag/", { prefix: true })).kvs.map(({ key }) => key.length).toSorted()).toEqual(
       keys.map((key) => key.length).toSorted(),
     );
@@ -612,11 +612,11 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     for (let i = 0; i < 30; i++) await client.put(`bag/${i}`, value);
     await client.delete("bag/", { prefix: true });
     const page = await open(node, "keys");
-    await page.getByRole("button", { name: "One revision back" }).click();
+    await page.getByRole("button", { name: "Previous revision" }).click();
     await page.getByRole("treeitem", { name: "bag/" }).click();
-    await page.getByRole("button", { name: "Find what is gone" }).click();
-    await page.getByRole("button", { name: "Put back 30 keys" }).click();
-    await page.getByText("30 keys are back.").waitFor();
+    await page.getByRole("button", { name: "Find deleted keys" }).click();
+    await page.getByRole("button", { name: "Restore 30 keys" }).click();
+    await page.getByText("30 keys restored.").waitFor();
   });
 
   test("after an error, the page says how many keys are back", async () => {
@@ -647,16 +647,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByLabel("Name").fill("amy");
     await page.getByLabel("Password").fill("secret");
     await page.getByRole("button", { name: "Log in" }).click();
-    await page.getByRole("button", { name: "One revision back" }).click();
+    await page.getByRole("button", { name: "Previous revision" }).click();
     await page.getByRole("treeitem", { name: "bag/" }).click();
-    await page.getByRole("button", { name: "Find what is gone" }).click();
-    await page.getByRole("button", { name: "Put back 150 keys" }).click();
+    await page.getByRole("button", { name: "Find deleted keys" }).click();
+    await page.getByRole("button", { name: "Restore 150 keys" }).click();
     await page.getByText("permission denied").waitFor();
-    await page.getByText("100 keys are back.").waitFor();
+    await page.getByText("100 keys restored.").waitFor();
     // That was true before.
-    expect(await page.getByText("150 of 150 keys are gone").count()).toBe(0);
-    await page.getByRole("button", { name: "Find what is gone" }).click();
-    await page.getByText("50 of 150 keys are gone.").waitFor();
+    expect(await page.getByText("150 of 150 keys were deleted").count()).toBe(0);
+    await page.getByRole("button", { name: "Find deleted keys" }).click();
+    await page.getByText("50 of 150 keys were deleted.").waitFor();
   });
 
   test("what somebody writes is still there after a long time in another tab", async () => {
@@ -672,14 +672,14 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.goto(`${addressOf(node)}#/keys/shop/price`);
     const closed = (await connected).waitForEvent("close");
     await page.getByRole("button", { name: "Edit" }).click();
-    await page.getByRole("textbox", { name: "The new value" }).fill("mine");
+    await page.getByRole("textbox", { name: "New value" }).fill("mine");
     await look(false);
     await look(true);
     await closed;
     await client.put("shop/price", "theirs");
     await look(false);
-    await page.getByText("Somebody has changed this key since").waitFor();
-    expect(await page.getByRole("textbox", { name: "The new value" }).inputValue()).toBe("mine");
+    await page.getByText("Conflict: another client changed this key").waitFor();
+    expect(await page.getByRole("textbox", { name: "New value" }).inputValue()).toBe("mine");
     expect(await page.getByRole("alert").count()).toBe(1);
   });
 
@@ -709,18 +709,18 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
     await ui.until(({ stdout }) => stdout.includes("\n"));
     const page = await open({ clientUrl: new URL(ui.stdout.trim()).origin }, "cluster");
-    await page.getByRole("row", { name: /^n\d\s*leads/ }).waitFor();
-    await page.getByRole("heading", { name: "The cluster works." }).waitFor();
-    await page.getByText("This is an etcd.").waitFor();
+    await page.getByRole("row", { name: /^n\d\s*leader/ }).waitFor();
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
+    await page.getByText("This is an etcd cluster.").waitFor();
 
     await page.goto(`${ui.stdout.trim()}#/keys/shop/price`);
     await page.getByText("version 3").first().waitFor();
     // Its history, although an etcd has no cheap way to watch the past.
     await page.getByText("created").first().waitFor();
     await page.getByRole("button", { name: "Edit" }).click();
-    await page.getByRole("textbox", { name: "The new value" }).fill("mine");
+    await page.getByRole("textbox", { name: "New value" }).fill("mine");
     await client.put("shop/price", "theirs");
-    await page.getByText("Somebody has changed this key since").waitFor();
+    await page.getByText("Conflict: another client changed this key").waitFor();
     await page.getByRole("button", { name: "Keep mine" }).click();
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("version 5").first().waitFor();
@@ -730,14 +730,14 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const { header } = await client.get("shop/price");
     await slider.fill(String(header.revision - 4));
     await page.getByRole("treeitem", { name: "lost" }).click();
-    await page.getByRole("region", { name: "Value" }).getByRole("button", { name: "Put back" }).click();
-    await page.getByText("You see the store as it is now.").waitFor();
+    await page.getByRole("region", { name: "Value" }).getByRole("button", { name: "Restore" }).click();
+    await page.getByText("Showing the current revision.").waitFor();
     await page.getByText("created").first().waitFor();
     expect((await client.get("shop/lost")).kvs[0]!.text()).toBe("precious");
 
     await page.goto(`${ui.stdout.trim()}#/locks`);
     await page.getByRole("heading", { name: "jobs/nightly" }).waitFor();
-    await page.getByLabel("has it").waitFor();
+    await page.getByLabel("holder").waitFor();
     await page.goto(`${ui.stdout.trim()}#/changes`);
     await isLive(page);
     await client.put("news", "1");
@@ -779,8 +779,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       const page = await open(node, "cluster", { colorScheme, viewport: { width, height: 900 } });
       await page.evaluate(axe.source);
       for (const [part, sign] of [
-        ["cluster", "The cluster works."],
-        ["keys/shop/config/checkout", "Show what is hidden"],
+        ["cluster", "The cluster is available."],
+        ["keys/shop/config/checkout", "Show secrets"],
         ["locks", "jobs/nightly"],
         ["changes", "jobs/nightly"],
       ] as const) {
