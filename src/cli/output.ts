@@ -371,6 +371,9 @@ function summary(members: readonly MemberStats[]): string {
 const newestOf = (members: readonly MemberStats[]): number =>
   Math.max(0, ...members.map(({ now }) => now?.revision ?? 0));
 
+/** Shown in place of a value that is not measured yet. */
+const NO_VALUE = "-";
+
 const TOP_HEAD = [
   ...["member", "role", "revision", "behind", "writes/s", "write"],
   ...["log write", "loop", "cpu", "memory", "db size", "files"],
@@ -389,8 +392,8 @@ export function formatTop(
     if (now === undefined) return [name, "down", error, ...TOP_HEAD.slice(3).map(() => "")];
     const [first, last] = [samples[0], samples.at(-1)];
     const seconds = first === undefined || last === undefined ? 0 : (last.time - first.time) / 1_000;
-    const each = (count: (sample: Sample) => number): string =>
-      seconds > 0 ? (Math.max(0, count(last!) - count(first!)) / seconds).toFixed(0) : "-";
+    const each = (count: (sample: Sample) => number, unit = ""): string =>
+      seconds > 0 ? `${(Math.max(0, count(last!) - count(first!)) / seconds).toFixed(0)}${unit}` : NO_VALUE;
     const ms = (us: number): string => `${(us / 1_000).toFixed(1)} ms`;
     return [
       name,
@@ -398,11 +401,13 @@ export function formatTop(
       String(now.revision),
       String(newest - now.revision),
       each(({ revision }) => revision),
-      ...[now.writeP99Us, now.fsyncP99Us, now.eventLoopDelayP99Us].map(ms),
-      `${each(({ cpuMs }) => cpuMs / 10)} %`,
+      // A latency of 0 means that there were no writes to measure.
+      ...[now.writeP99Us, now.fsyncP99Us].map((us) => (us === 0 ? NO_VALUE : ms(us))),
+      last === undefined ? NO_VALUE : ms(now.eventLoopDelayP99Us),
+      each(({ cpuMs }) => cpuMs / 10, " %"),
       humanBytes(now.memoryBytes),
       humanBytes(now.dbSizeBytes),
-      String(now.openFds),
+      now.openFds === 0 ? NO_VALUE : String(now.openFds),
     ];
   });
   const wide = table(TOP_HEAD, rows);

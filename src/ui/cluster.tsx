@@ -1,11 +1,12 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
 import { useRef } from "preact/hooks";
 import { checkHealth } from "../health/checks.ts";
-import type { MemberStats, Sample } from "../health/stats.ts";
+import type { MemberStats } from "../health/stats.ts";
+import { chartData, type Metric } from "./chart-data.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
 import { useQueryParam } from "./location.ts";
 import { ErrorBanner, useQuery, useSession } from "./session.tsx";
-import { bytes, duration, formatCount, pluralize, timeOfDay } from "./text.ts";
+import { bytes, duration, formatCount, NO_VALUE, pluralize, timeOfDay } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 const MINUTE = 60_000;
@@ -136,7 +137,7 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
 }
 
 /** 0 means that nothing was measured. */
-const milliseconds = (ms: number): string => (ms === 0 ? "–" : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
+const milliseconds = (ms: number): string => (ms === 0 ? NO_VALUE : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
 
 function faultToleranceText(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
@@ -209,8 +210,8 @@ function Members({
                 </td>
               ) : (
                 <>
-                  <td data-head="p99 WAL fsync">{isEtcd ? "–" : milliseconds(now.fsyncP99Us / 1_000)}</td>
-                  <td data-head="memory">{isEtcd ? "–" : bytes(now.memoryBytes)}</td>
+                  <td data-head="p99 WAL fsync">{isEtcd ? NO_VALUE : milliseconds(now.fsyncP99Us / 1_000)}</td>
+                  <td data-head="memory">{isEtcd ? NO_VALUE : bytes(now.memoryBytes)}</td>
                   <td data-head="DB size in use">
                     {bytes(now.dbSizeInUseBytes)}
                     {now.quotaBackendBytes > 0 && (
@@ -224,7 +225,7 @@ function Members({
                     )}
                   </td>
                   <td data-head="uptime">
-                    {isEtcd || now.startedAt === 0 ? "–" : duration(now.time - now.startedAt)}
+                    {isEtcd || now.startedAt === 0 ? NO_VALUE : duration(now.time - now.startedAt)}
                     <small>{version}</small>
                   </td>
                 </>
@@ -241,46 +242,44 @@ interface PlotProps {
   readonly title: string;
   readonly members: readonly MemberStats[];
   readonly leaderOnly?: boolean;
-  readonly of: (now: Sample, before: Sample) => number;
+  readonly of: Metric;
   readonly format: (value: number) => string;
 }
 
 const [WIDTH, HEIGHT] = [300, 90];
 
 function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
-  const lines = members.map(({ samples }) =>
-    samples.slice(1).map((now, i) => ({ time: now.time, value: Math.max(0, of(now, samples[i]!)) || 0 })),
-  );
-  const shownLines = leaderOnly ? lines.map((line, i) => (members[i]!.now?.isLeader === 1 ? line : [])) : lines;
-  const points = shownLines.flat();
-  const top = Math.max(1e-9, ...points.map(({ value }) => value));
+  const { series, latest } = chartData(members, of, leaderOnly);
+  const points = series.flat();
+  const top = Math.max(0, ...points.map(({ value }) => value));
   const [from, to] = [Math.min(...points.map(({ time }) => time)), Math.max(...points.map(({ time }) => time))];
   const x = (time: number): number => (to === from ? 0 : ((time - from) / (to - from)) * WIDTH);
-  const newest = shownLines.map((line, i) => (members[i]!.now === undefined ? 0 : (line.at(-1)?.value ?? 0)));
-  const worst = newest.indexOf(Math.max(...newest));
+  const hasValue = latest !== undefined && format(latest.value) !== NO_VALUE;
+  const maxText = points.length === 0 || format(top) === NO_VALUE ? "" : `max ${format(top)}`;
   const clock = (time: number): string => timeOfDay(time).slice(0, 5);
   return (
     <figure class="plot">
       <figcaption>{title}</figcaption>
       <p>
-        <b>{format(newest[worst] ?? 0)}</b>
-        {members.length > 1 && !leaderOnly && <span class="soft"> on {nameOf(members[worst]!)}</span>}
+        <b>{hasValue ? format(latest.value) : NO_VALUE}</b>
+        {latest === undefined && <span class="soft"> no data yet</span>}
+        {hasValue && members.length > 1 && !leaderOnly && <span class="soft"> on {nameOf(latest.member)}</span>}
       </p>
       <svg
         viewBox={`0 -4 ${WIDTH} ${HEIGHT + 8}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${title}: max ${format(top)}`}
+        aria-label={`${title}: ${maxText || "no data"}`}
       >
         <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
-        {shownLines.map((line, i) => (
+        {series.map((line, i) => (
           <path
             key={i}
             class={`m${i % 5}`}
             d={line
               .map(
                 ({ time, value }, n) =>
-                  `${n === 0 ? "M" : "L"}${x(time).toFixed(1)} ${(HEIGHT * (1 - value / top)).toFixed(1)}`,
+                  `${n === 0 ? "M" : "L"}${x(time).toFixed(1)} ${(HEIGHT * (1 - value / (top || 1))).toFixed(1)}`,
               )
               .join("")}
           />
@@ -289,7 +288,7 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
       {points.length > 0 && (
         <p class="soft small ends">
           <span>{clock(from)}</span>
-          <span>max {format(top)}</span>
+          <span>{maxText}</span>
           <span>{clock(to)}</span>
         </p>
       )}

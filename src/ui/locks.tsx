@@ -5,7 +5,7 @@ import type { Client } from "../client/client.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
-import { displayValue, duration, formatCount, keyName, pluralize, toAddress, truncate } from "./text.ts";
+import { displayValue, duration, formatCount, keyName, NO_VALUE, pluralize, toAddress, truncate } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 /** Longer for a real etcd, where the view sends one request per lease. */
@@ -18,7 +18,8 @@ const MAX_WAITERS = 20;
 
 interface QueuedSession {
   readonly who: string;
-  readonly ttl: number;
+  /** `undefined` if the lease is not among those that the view has loaded. */
+  readonly ttl: number | undefined;
   readonly grantedTtl: number;
 }
 
@@ -91,7 +92,7 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       return {
         ...{ name, count, token, since },
         contenders: contenders.map(({ key, value, lease }) => {
-          const { ttl = 0, grantedTtl = 1 } = byId.get(lease) ?? {};
+          const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
             who: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,
             ttl,
@@ -209,6 +210,7 @@ export function Locks() {
 }
 
 function TimeLeft({ ttl, grantedTtl }: Pick<QueuedSession, "ttl" | "grantedTtl">) {
+  if (ttl === undefined) return <span class="left">{NO_VALUE}</span>;
   return (
     <span class="left">
       <meter

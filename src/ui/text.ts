@@ -11,6 +11,9 @@ export const MAX_SHOWN_BYTES = 4_096;
  */
 export const NO_KEY: Uint8Array = crypto.getRandomValues(new Uint8Array(16));
 
+/** Shown in place of a value that is unknown or not measured yet, where 0 would mislead. */
+export const NO_VALUE = "–";
+
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /**

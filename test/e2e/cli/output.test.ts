@@ -9,10 +9,11 @@ import {
   formatHealthIssues,
   formatResponse,
   formatStatuses,
+  formatTop,
   type ResponseOptions,
 } from "../../../src/cli/output.ts";
 import type { HealthIssue } from "../../../src/health/checks.ts";
-import type { MemberStats, Stats } from "../../../src/health/stats.ts";
+import type { MemberStats, Sample, Stats } from "../../../src/health/stats.ts";
 import type { KeyValue, Member, ResponseHeader } from "../../../src/protocol/key-value.ts";
 import type { AlarmResult, Result, StatusResult } from "../../../src/protocol/responses.ts";
 
@@ -497,6 +498,21 @@ describe("doctor", () => {
     const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberStats);
     const text = formatHealthIssues([], members, { format: "simple", hex: false });
     expect(text).toBe("all is well: 2 members, which elect a leader now, revision 7\n");
+  });
+
+  test("top shows a dash, not 0, for what is not measured yet", () => {
+    const now = {
+      ...{ isLeader: 1, revision: 7, memoryBytes: 50_000_000, dbSizeBytes: 20_000, openFds: 0, cpuMs: 0 },
+      ...{ time: 0, writeP99Us: 0, fsyncP99Us: 0, eventLoopDelayP99Us: 0 },
+    } as Stats;
+    const cells = (samples: readonly Sample[]) =>
+      formatTop([{ member: { name: "n1" }, now, samples } as MemberStats], [])
+        .match(/n1 .*(?= \|)/)![0]
+        .split(/ +\| +/)
+        .slice(4);
+    expect(cells([])).toEqual(["-", "-", "-", "-", "-", "50 MB", "20 kB", "-"]);
+    // An idle member has no write latency, but its rates and its event loop delay are really 0.
+    expect(cells([now, { ...now, time: 10_000 }])).toEqual(["0", "-", "-", "0.0 ms", "0 %", "50 MB", "20 kB", "-"]);
   });
 
   test("json: one object for each", () => {
