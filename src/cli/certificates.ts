@@ -84,7 +84,7 @@ async function loadOrCreateCa(dir: string): Promise<CertificateAuthority> {
   const [certFile, keyFile] = [join(dir, "ca.crt"), join(dir, "ca.key")];
   if (existsSync(certFile)) {
     if (!existsSync(keyFile))
-      fail("io", `${certFile} exists, but its key ${keyFile} is missing: without the key nothing can be signed`);
+      fail("io", `${certFile} exists, but its key ${keyFile} is missing: certificates cannot be signed without it`);
     const pem = readText(certFile);
     const pkcs8 = PemConverter.decode(readText(keyFile))[0]!;
     const key = await webcrypto.subtle.importKey("pkcs8", pkcs8, ALGORITHM, false, ["sign"]);

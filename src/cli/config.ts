@@ -36,13 +36,13 @@ function schemasOf<K extends string, T>(
   const entries = Object.entries<string>(table).map(([name, what]) => [name, schemaOf(what, name as K)]);
   return Object.fromEntries(entries) as Record<K, T>;
 }
-const text = v.string("must be text");
+const text = v.string("must be a string");
 const count = (what: string, name: string) => {
   const least = MINIMUMS[name] ?? 1;
   return v.optional(
     v.pipe(
       v.number(`must be a number (${what})`),
-      v.integer(`must be a whole number (${what})`),
+      v.integer(`must be an integer (${what})`),
       v.minValue(least, `must be at least ${least} (${what})`),
       v.description(what),
     ),
@@ -98,42 +98,40 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
     clusterToken: nonEmptyString(
       'The cluster token. The ids of the cluster and of its members are computed from it, so each cluster needs its own. Default: "quorate-cluster".',
     ),
-    dir: nonEmptyString('Data directory; each member takes a folder in it. Default: "quorate-data".'),
+    dir: nonEmptyString('Data directory; each member uses a subdirectory. Default: "quorate-data".'),
     members: v.pipe(
       v.array(MemberSchema, "must be a list of members"),
       v.minLength(1, "must name at least one member"),
       v.description("Every member of the cluster. All members start with the same list."),
     ),
     secretFile: nonEmptyString(
-      "File that holds the cluster secret; members without certificates need it to listen for each other beyond loopback addresses.",
+      "File that holds the cluster secret; members without certificates need it to listen for peers on non-loopback addresses.",
     ),
     jwtKeyFile: nonEmptyString(
-      "File with public keys (PEM) or a secret, for JSON Web Tokens of users that another program has signed.",
+      "File with public keys (PEM) or a secret, for JSON Web Tokens that an external issuer has signed.",
     ),
-    jwtAudience: nonEmptyString("The claim aud that JSON Web Tokens must have. Default: it is not checked."),
-    jwtIssuer: nonEmptyString("The claim iss that JSON Web Tokens must have. Default: it is not checked."),
-    tls: v.optional(
-      v.pipe(TlsSchema, v.description("Certificates, for addresses that begin with wss:// or https://. PEM files.")),
-    ),
+    jwtAudience: nonEmptyString("The aud claim that JSON Web Tokens must have. Default: it is not checked."),
+    jwtIssuer: nonEmptyString("The iss claim that JSON Web Tokens must have. Default: it is not checked."),
+    tls: v.optional(v.pipe(TlsSchema, v.description("TLS certificates for wss:// and https:// URLs, as PEM files."))),
     insecure: optionalBoolean(
-      "Allows clients on other machines without certificates. Anyone who reaches a client port may read and write everything. Default: false.",
+      "Allows clients on other machines without certificates. Anyone who can reach a client port has full read and write access. Default: false.",
     ),
     allowedOrigins: v.optional(
       v.pipe(
         v.array(text, "must be a list of origins"),
-        v.description("Web origins whose pages may connect. Default: none."),
+        v.description("Origins from which browsers may connect (CORS). Default: none."),
       ),
     ),
     logLevel: oneOf(LOG_LEVELS, 'Default: "warn".'),
-    ui: oneOf(UI_MODES, 'What the web page at /ui/ may do. Default: "edit" on loopback addresses, else "read".'),
+    ui: oneOf(UI_MODES, 'What the web UI at /ui/ may do. Default: "edit" on loopback addresses, else "read".'),
     etcdApi: optionalBoolean("Whether members serve etcd's gRPC and JSON API. Default: true."),
     autoCompactionMode: oneOf(
       AUTO_COMPACTION_MODES,
-      'Whether old revisions are forgotten by time or by number. Default: "periodic".',
+      'Whether auto-compaction keeps history by time or by number of revisions. Default: "periodic".',
     ),
     autoCompactionRetention: v.optional(
       v.pipe(
-        v.union([v.string(), v.number()], "must be a number or text"),
+        v.union([v.string(), v.number()], "must be a number or a string"),
         v.description(
           'How much history to keep: hours, or a period such as "10m". In mode "revision": a number of revisions. 0: compact on request only. Default: 1 hour.',
         ),
@@ -234,7 +232,7 @@ function checkCrossFieldRules(config: ClusterConfig, file: string): void {
     else if (config.members.length > 1 && isUnspecified(parseAddress(peerUrl).host)) {
       throwBadConfig(
         file,
-        `field "members[${i}].advertisePeerUrl" is missing: ${peerUrl} does not say where the others reach it`,
+        `field "members[${i}].advertisePeerUrl" is missing: ${peerUrl} is not an address that peers can reach`,
       );
     }
   }

@@ -38,7 +38,7 @@ export class SilentExit extends Error {
   readonly exitCode: number;
 
   constructor(exitCode: number) {
-    super(`ended with ${exitCode}`);
+    super(`exited with code ${exitCode}`);
     this.exitCode = exitCode;
   }
 }
@@ -67,11 +67,11 @@ export function withRunnableCommands(text: string): string {
 /** Hints for errors whose message does not say what to do. */
 const HINTS: Partial<Record<string, string>> = {
   UNAVAILABLE:
-    "start it again in the folder where it ran, because its data is there, or name other members with --endpoints; `quorate cluster` starts a new cluster",
+    "restart it in the directory where it ran, because its data is there, or set --endpoints to other members; `quorate cluster` starts a new cluster",
   ADDRESS_IN_USE:
-    "stop the program that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 takes free ones)",
+    "stop the process that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 picks free ports)",
   NO_SPACE:
-    "delete keys, then forget their history: `quorate compaction REVISION`; writes are allowed again once a tenth of the quota is free",
+    "delete keys, then compact their history: `quorate compaction REVISION`; writes are allowed again once a tenth of the quota is free",
   PEER_URL_EXISTS:
     "`quorate member list` shows which member has this address; if it is unstarted, it only has to be started, with `quorate server --join`",
   UNHEALTHY:
@@ -84,17 +84,17 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
   const name = String(names).split(",")[0]!;
   // A member that was added but never started has no name, only an address.
   if (name.includes("://"))
-    return "start the new member as `quorate member add` has said. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
-  return `start it where it ran, with its old directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if most members are lost for good: docs/operations/deployment.md#recover-from-quorum-loss`;
+    return "start the new member as `quorate member add` printed. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
+  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
 }
 
 /** The error's message, with hints added to etcd's authentication errors, which do not say what to do. */
 export function textOf(error: unknown): string {
   return messageOf(error)
-    .replace(USER_EMPTY, "this cluster has users: give `--user NAME`, or set QUORATE_USER")
+    .replace(USER_EMPTY, "authentication is enabled: pass `--user NAME`, or set QUORATE_USER")
     .replace(
       /ID or password$/,
-      "$& (nobody knows the one of root? docs/operations/authentication.md#reset-a-lost-root-password)",
+      "$& (lost the root password? docs/operations/authentication.md#reset-a-lost-root-password)",
     );
 }
 

@@ -24,16 +24,16 @@ export interface GetFlags {
 export function addGetFlags<C extends Command>(command: C): C {
   const revision = wholeNumber(0);
   return command
-    .option("--consistency <l|s>", "l: linearizable; s: serializable, one member answers, perhaps with old data", "l")
+    .option("--consistency <l|s>", "l: linearizable; s: serializable, served by one member and possibly stale", "l")
     .option("--order <order>", "order of the results: ASCEND or DESCEND", "")
     .option("--sort-by <target>", "sort by CREATE, KEY, MODIFY, VALUE or VERSION", "")
     .option("--limit <n>", "return at most this many keys", wholeNumber(0))
-    .option("--prefix", "every key that begins with this one")
-    .option("--from-key", "every key from this one on")
-    .option("--rev <n>", "read the store as it was at this revision", revision)
-    .option("--keys-only", "print keys alone")
-    .option("--count-only", "print only how many keys there are")
-    .option("--print-value-only", "print values alone")
+    .option("--prefix", "all keys with this prefix")
+    .option("--from-key", "all keys greater than or equal to this key")
+    .option("--rev <n>", "read at this revision", revision)
+    .option("--keys-only", "print only the keys")
+    .option("--count-only", "print only the number of keys")
+    .option("--print-value-only", "print only the values")
     .option("--min-create-rev <n>", "created at this revision or later", revision)
     .option("--max-create-rev <n>", "created at this revision or earlier", revision)
     .option("--min-mod-rev <n>", "modified at this revision or later", revision)
@@ -64,8 +64,8 @@ export interface DelFlags {
 
 export function addDelFlags<C extends Command>(command: C): C {
   return command
-    .option("--prefix", "every key that begins with this one")
-    .option("--from-key", "every key from this one on")
+    .option("--prefix", "all keys with this prefix")
+    .option("--from-key", "all keys greater than or equal to this key")
     .option("--range", "the two arguments are a range")
     .option("--prev-kv", "print the deleted keys and values");
 }
@@ -79,8 +79,8 @@ export interface WatchFlags {
 
 export function addWatchFlags<C extends Command>(command: C): C {
   return command
-    .option("--prefix", "every key that begins with this one")
-    .option("--rev <n>", "begin with this revision", wholeNumber(0))
+    .option("--prefix", "all keys with this prefix")
+    .option("--rev <n>", "start watching at this revision", wholeNumber(0))
     .option("--prev-kv", "also print the key and value before each change")
     .option("--progress-notify", "print progress notifications: the revision that the watch has reached");
 }

@@ -41,7 +41,7 @@ const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000
 /** Parses a duration in the syntax of Go and etcdctl: 5s, 500ms, 1m30s. Returns milliseconds. */
 export function parseDuration(text: string): number {
   if (!/^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$/.test(text)) {
-    throw new InvalidArgumentError("Write a duration such as 5s, 500ms or 1m30s.");
+    throw new InvalidArgumentError("Expected a duration such as 5s, 500ms or 1m30s.");
   }
   let total = 0;
   for (const [, amount, , unit] of text.matchAll(/([0-9]+(\.[0-9]+)?)(ms|s|m|h)/g))
@@ -57,8 +57,8 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
     if (!/^-?[0-9]+$/.test(text) || !Number.isSafeInteger(value) || value < min || value > max) {
       throw new InvalidArgumentError(
         max === Number.MAX_SAFE_INTEGER
-          ? `Give a whole number from ${min} on.`
-          : `Give a whole number from ${min} to ${max}.`,
+          ? `Expected an integer of at least ${min}.`
+          : `Expected an integer from ${min} to ${max}.`,
       );
     }
     return value;
@@ -69,13 +69,13 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
 function parseBoolean(text: string): boolean {
   if (text === "true" || text === "1") return true;
   if (text === "false" || text === "0") return false;
-  throw new InvalidArgumentError("Write true or false.");
+  throw new InvalidArgumentError("Expected true or false.");
 }
 
 export function commaList(text: string): readonly string[] {
   const items = text.split(",").map((item) => item.trim());
   if (items.some((item) => item === ""))
-    throw new InvalidArgumentError("Give a comma-separated list without empty items.");
+    throw new InvalidArgumentError("Expected a comma-separated list without empty items.");
   return items;
 }
 
@@ -98,32 +98,34 @@ function globalOption(flags: string, description: string): Option {
 export function addGlobalOptions(program: Command): void {
   program
     .addOption(
-      globalOption("--endpoints <list>", "members to talk to, host:port separated by commas")
+      globalOption("--endpoints <list>", "member endpoints, as comma-separated host:port")
         .argParser(commaList)
         .default(DEFAULT_ENDPOINTS.split(","), DEFAULT_ENDPOINTS),
     )
     .addOption(globalOption("-w, --write-out <format>", "output format: simple, table or json").default("simple"))
     .option("--hex", "print bytes as \\x61\\x62 and ids as hexadecimal text (env: QUORATE_HEX)")
     .addOption(
-      globalOption("--dial-timeout <duration>", "time to reach a member").argParser(parseDuration).default(2_000, "2s"),
+      globalOption("--dial-timeout <duration>", "timeout for connecting to a member")
+        .argParser(parseDuration)
+        .default(2_000, "2s"),
     )
     .addOption(
-      globalOption("--command-timeout <duration>", "time for one request")
+      globalOption("--command-timeout <duration>", "timeout for one request")
         .argParser(parseDuration)
         .default(5_000, "5s"),
     )
-    .addOption(globalOption("--cacert <file>", "authorities that sign the members' certificates; turns TLS on"))
-    .addOption(globalOption("--cert <file>", "certificate of this client"))
-    .addOption(globalOption("--key <file>", "key of --cert"))
+    .addOption(globalOption("--cacert <file>", "CA bundle to verify the members' certificates; enables TLS"))
+    .addOption(globalOption("--cert <file>", "TLS client certificate"))
+    .addOption(globalOption("--key <file>", "private key of --cert"))
     .option(
       "--insecure-skip-tls-verify",
-      "accept any certificate from members; turns TLS on (env: QUORATE_INSECURE_SKIP_TLS_VERIFY)",
+      "do not verify the members' certificates; enables TLS (env: QUORATE_INSECURE_SKIP_TLS_VERIFY)",
     )
     .addOption(
-      globalOption("--user <name[:password]>", "user to log in as; without a password, the command asks for it"),
+      globalOption("--user <name[:password]>", "user to authenticate as; prompts for the password if it is omitted"),
     )
     .addOption(globalOption("--password <password>", "password of --user"))
-    .addOption(globalOption("--auth-jwt-token <token>", "JSON Web Token to log in with, instead of --user"));
+    .addOption(globalOption("--auth-jwt-token <token>", "JSON Web Token to authenticate with, instead of --user"));
 }
 
 export function userOf(given: Readonly<Record<string, string | undefined>>): Globals["user"] {
@@ -262,7 +264,7 @@ export async function connectionOf({
 }: Globals): Promise<ConnectOptions & { readonly password?: string }> {
   const always = { endpoints, tls, dialTimeoutMs, token };
   if (user === undefined) return always;
-  if (token !== undefined) fail("badArguments", "give either --auth-jwt-token or --user");
+  if (token !== undefined) fail("badArguments", "--auth-jwt-token and --user are mutually exclusive");
   let { password } = user;
   if (password === undefined) {
     // A command with several clients prompts only once.
@@ -277,7 +279,7 @@ export async function connectionOf({
 /** Reads a line from the terminal without echo. `otherwise` is the error message if there is no terminal. */
 export async function promptHidden(
   question: string,
-  otherwise: string = "--user has no password: write --user name:password",
+  otherwise: string = "--user has no password: use --user name:password",
 ): Promise<string> {
   if (!process.stdin.isTTY) fail("badArguments", otherwise);
   const [{ createInterface }, { Writable }] = await Promise.all([import("node:readline"), import("node:stream")]);
@@ -332,7 +334,7 @@ function checkEtcdctlEnv(): void {
     if (!name.startsWith("ETCDCTL_") || value === "" || KNOWN_ENV.test(name)) continue;
     // quorate has no DNS discovery. If it ignored this variable, a command could write to the wrong cluster.
     if (/^ETCDCTL_DISCOVERY_SRV(_NAME)?$/.test(name)) {
-      fail("badArguments", `${name} is set, but name the members with --endpoints; unset it`);
+      fail("badArguments", `${name} is set, but the members must be given with --endpoints; unset it`);
     }
     process.stderr.write(`warning: ${name} is set, but quorate does not read it\n`);
   }

@@ -51,7 +51,13 @@ export async function campaign(globals: Globals, name: string, proposal: string)
   if (name === "") fail("badArguments", "an election needs a name");
   await withSession(globals, ELECTION_TTL, "elect: session expired", async (client, session, { signal, timeoutMs }) => {
     const election = new Election(session, name);
-    await awaitAcquired(client, session, name, election.campaign(proposal, { signal }), (leader) => `${leader} leads`);
+    await awaitAcquired(
+      client,
+      session,
+      name,
+      election.campaign(proposal, { signal }),
+      (leader) => `${leader} is the leader`,
+    );
     const lost = election.signal;
     await printHeldKey(globals, client, { kind: "range", key: election.key }, "elect: session expired", timeoutMs);
     await untilAborted(signal, lost);

@@ -189,7 +189,7 @@ async function requireNotRunning(dir: string, tls: MemberTls | undefined): Promi
     // Another process may listen on this port now. If the new cluster needs the port, a later check reports that.
     if ((await firstInUse([clientUrl])) === undefined || !(await isMember(localUrl(clientUrl), tls))) continue;
     throw new StoreError("DATA_DIR_IN_USE", {
-      message: `quorate: the data directory is in use: a member answers at ${clientUrl}, an address of the cluster in ${dir} (or another cluster has taken its ports); stop that cluster first, or give another --dir`,
+      message: `quorate: the data directory is in use: a member is running at ${clientUrl}, an address of the cluster in ${dir} (or another cluster has taken its ports); stop that cluster first, or use another --dir`,
     });
   }
 }
@@ -232,7 +232,7 @@ function requireSameCluster(cluster: ResolvedCluster, earlier: ClusterConfig | u
   const was = describe(earlier.clusterToken ?? "", earlier.members);
   const now = describe(cluster.clusterToken, cluster.members);
   throw new StoreError("DATA_DIR_MISMATCH", {
-    message: `quorate: ${cluster.dir} holds the cluster of ${was}, not of ${now}: ${isAsMany ? "give another --dir" : `leave out --nodes, or give another --dir. To add members, add them to ${cluster.dir}/cluster.config.json`}`,
+    message: `quorate: ${cluster.dir} holds the cluster of ${was}, not of ${now}: ${isAsMany ? "use another --dir" : `omit --nodes, or use another --dir. To add members, add them to ${cluster.dir}/cluster.config.json`}`,
   });
 }
 
@@ -297,7 +297,7 @@ class Launcher {
     });
     handleStopSignals(
       () => {
-        log("stopping: handing leadership over and closing (a second Ctrl-C kills the members)");
+        log("stopping: transferring leadership and shutting down (a second Ctrl-C kills the members)");
         this.#stop();
       },
       (exitCode) => {
@@ -354,19 +354,22 @@ class Launcher {
       this.#loss.abort();
       this.#loss = new AbortController();
       if (this.#options.restart && !isPermanent && (this.#announced || failed === undefined)) {
-        this.#restart(slot, `${slot.name} (pid ${pid}) ended: ${why}`);
+        this.#restart(slot, `${slot.name} (pid ${pid}) exited: ${why}`);
         return;
       }
       if (this.#isBootstrapping && !this.#announced) {
         this.#giveUp(new CommandError("error", `${slot.name}: ${why}`), failed?.exitCode);
       } else {
         slot.isRetired = true;
-        log(`${slot.name} (pid ${pid}) ended: ${why}`);
+        log(`${slot.name} (pid ${pid}) exited: ${why}`);
         if (!isPermanent) {
-          log(`start it again with: ${startCommand(slot.name, this.#configFile)}`);
+          log(`restart it with: ${startCommand(slot.name, this.#configFile)}`);
         }
         if (this.#slots.every(({ isRetired }) => isRetired)) {
-          this.#giveUp(new CommandError("error", "every member that this command started has ended"), failed?.exitCode);
+          this.#giveUp(
+            new CommandError("error", "every member that this command started has exited"),
+            failed?.exitCode,
+          );
         }
       }
     }
@@ -376,7 +379,7 @@ class Launcher {
   #restart(slot: MemberProcess, report: string): void {
     const wait = slot.failures === 0 ? 0 : Math.min(RESTART_BACKOFF_MAX_MS, 100 * 2 ** slot.failures);
     slot.failures += 1;
-    log(`${report}; starting it again${wait === 0 ? "" : ` in ${wait} ms`}`);
+    log(`${report}; restarting it${wait === 0 ? "" : ` in ${wait} ms`}`);
     this.#restartsPending += 1;
     delay(wait, undefined, { signal: this.#stopping.signal })
       .then(
@@ -487,7 +490,7 @@ class Launcher {
     const clients = members.map((member) => member.clientUrl.replace(/^ws:\/\//, ""));
     const file = (name: string): string => quoted(join(this.#cluster.dir, "certs", "client", name));
     const tls = ` --cacert ${file("ca.crt")} --cert ${file("client.crt")} --key ${file("client.key")}`;
-    if (this.#options.makeCertificates) log(`clients need${tls}`);
+    if (this.#options.makeCertificates) log(`clients need these flags:${tls}`);
     process.stdout.write(
       this.#options.json
         ? `${JSON.stringify(ready)}\n`
@@ -496,7 +499,7 @@ class Launcher {
     if (this.#options.json) return;
     const isUsual = clients.every((url) => DEFAULT_ENDPOINTS.split(",").includes(url));
     const flags = (isUsual ? "" : ` --endpoints ${clients.join(",")}`) + (this.#options.makeCertificates ? tls : "");
-    log(`now type in a second terminal: ${runnableAnywhere(`quorate put greeting hello${flags}`)}`);
+    log(`try this in a second terminal: ${runnableAnywhere(`quorate put greeting hello${flags}`)}`);
   }
 
   /**
@@ -514,7 +517,10 @@ class Launcher {
         await client.status(slot.clientUrl, { timeoutMs: REQUEST_TIMEOUT_MS }).catch(() => lost.push(slot));
       }
       const { left, voters } = votersWithout(members, lost);
-      return { hasMajority: left > voters / 2, text: `${left} of ${voters} members ${left === 1 ? "runs" : "run"}` };
+      return {
+        hasMajority: left > voters / 2,
+        text: `${left} of ${voters} members ${left === 1 ? "is" : "are"} running`,
+      };
     };
     const now = await count();
     if (signal.aborted) return;
@@ -522,7 +528,7 @@ class Launcher {
     // Report a lost quorum now. The request below allows for an election, so it takes seconds to fail.
     if (!now.hasMajority && !wasStuck) {
       this.#isQuorumLost = true;
-      log(`nobody can write now: ${now.text}`);
+      log(`quorum lost, writes are unavailable: ${now.text}`);
     }
     const error = await client.members.list({ signal, timeoutMs: QUORUM_TIMEOUT_MS }).then(
       () => undefined,
@@ -536,7 +542,9 @@ class Launcher {
       return;
     }
     this.#needsQuorumCheck = false;
-    log(`writes ${this.#isQuorumLost ? "work again" : "still work"}${hasQuorum ? `: ${text}` : ""}`);
+    log(
+      `${this.#isQuorumLost ? "quorum restored, writes work again" : "writes still work"}${hasQuorum ? `: ${text}` : ""}`,
+    );
     this.#isQuorumLost = false;
   }
 
@@ -571,7 +579,7 @@ class Launcher {
     const rescued = `${dir}-restored`;
     const file = join(dir, "rescue.snap");
     const lines = [
-      `${lost.map(({ name }) => name).join(", ")} cannot run, and ${left} of ${voters} voters are no majority. A new cluster can start with the data of ${best.name}:`,
+      `${lost.map(({ name }) => name).join(", ")} cannot run, and ${left} of ${voters} voters are not a quorum. A new cluster can start with the data of ${best.name}:`,
       `quorate snapshot save ${quoted(file)} --data-dir ${quoted(best.dir)}`,
       `quorate snapshot restore ${quoted(file)} --config ${quoted(this.#configFile)} --data-dir ${quoted(rescued)} --initial-cluster-token restored-${Date.now().toString(36)}`,
       `quorate cluster --config ${quoted(join(rescued, RUN_CONFIG))}`,

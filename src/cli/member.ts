@@ -117,7 +117,7 @@ function messageWithRecoverySteps(error: unknown, { node: { dir = "" }, launched
   return [
     `[${error.code}] ${why}${isCorrupt ? "" : place}:`,
     withRunnableCommands(`  ${command}`) + (isCorrupt ? removal : ""),
-    launched ? "Then it starts by itself." : "Then start it again.",
+    launched ? "It then restarts automatically." : "Then start it again.",
   ].join("\n");
 }
 
@@ -187,7 +187,7 @@ function printJsonEvent(event: MemberEvent): void {
 
 function printTextEvent(event: MemberEvent): void {
   const { name, clientUrl, peerUrl } = event;
-  const what = event.event === "ready" ? "ready" : `waits for a majority of ${event.majorityOf.join(", ")}`;
+  const what = event.event === "ready" ? "ready" : `is waiting for a quorum of ${event.majorityOf.join(", ")}`;
   const peers = peerUrl === "" ? "" : `, peers ${peerUrl}`;
   process.stderr.write(`${name} ${what}: clients ${clientUrl}${peers}\n`);
 }

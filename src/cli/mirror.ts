@@ -199,7 +199,7 @@ class MirrorWriter implements AsyncDisposable {
           this.#markerRevision = marker;
           return;
         }
-        onRetry("another mirror writes to --to, or did a few seconds ago");
+        onRetry("another mirror is writing to --to, or did a few seconds ago");
         await delay(RETRY_DELAY_MS, undefined, call);
       }
     });

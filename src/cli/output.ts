@@ -332,7 +332,7 @@ export function formatHealthIssues(
   options: OutputOptions,
 ): string {
   return formatted(options, {
-    simple: () => (found.length === 0 ? `all is well: ${summary(members)}\n` : healthIssueLines(found)),
+    simple: () => (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)),
     json: () => ({
       healthy: found.length === 0,
       findings: found.map(({ id, severity, member, text, action, command, on }) => ({
@@ -364,7 +364,7 @@ function healthIssueLines(found: readonly HealthIssue[]): string {
 function summary(members: readonly MemberStats[]): string {
   const leader = members.find(({ now }) => now?.isLeader === 1);
   const count = members.length === 1 ? "1 member" : `${members.length} members`;
-  const leads = leader === undefined ? "which elect a leader now" : `${leader.member.name} leads`;
+  const leads = leader === undefined ? "leader election in progress" : `leader ${leader.member.name}`;
   return `${count}, ${leads}, revision ${newestOf(members)}`;
 }
 
@@ -375,8 +375,8 @@ const newestOf = (members: readonly MemberStats[]): number =>
 const NO_VALUE = "-";
 
 const TOP_HEAD = [
-  ...["member", "role", "revision", "behind", "writes/s", "write"],
-  ...["log write", "loop", "cpu", "memory", "db size", "files"],
+  ...["member", "role", "revision", "lag", "writes/s", "p99 write"],
+  ...["p99 fsync", "p99 loop", "cpu", "memory", "db size", "fds"],
 ];
 
 /** A table of the members, with the health issues below it. `columns` is the width of the terminal. */
@@ -412,7 +412,7 @@ export function formatTop(
   });
   const wide = table(TOP_HEAD, rows);
   const shown = wide.indexOf("\n") <= columns ? wide : transposedTable(rows, columns);
-  return `${shown}${found.length === 0 ? "all is well\n" : healthIssueLines(found)}`;
+  return `${shown}${found.length === 0 ? "no health issues\n" : healthIssueLines(found)}`;
 }
 
 /** The transposed table: one column per member, as many as fit into the terminal. The other members follow below. */

@@ -50,7 +50,7 @@ function argumentTerm(argument: Argument): string {
  */
 export async function buildProgram(args: readonly string[] = []): Promise<QuorateCommand> {
   const program = new QuorateCommand("quorate")
-    .description("A strongly consistent key-value store with etcd's semantics, embedded in Node.js.")
+    .description("A distributed key-value store for Node.js, built on Raft and compatible with etcd.")
     .version(VERSION_TEXT)
     .exitOverride()
     // Fit the help into 80 columns: descriptions wrap even in a narrow column, and command lists omit "[options]".

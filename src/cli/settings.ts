@@ -13,33 +13,34 @@ export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
 export const NUMERIC_SETTINGS = {
-  heartbeatIntervalMs: "milliseconds between two heartbeats of the leader (100)",
-  electionTimeoutMs: "milliseconds without a leader until a member campaigns (1000)",
-  maxRequestBytes: "largest request in bytes (1572864)",
-  maxTxnOps: "most operations in one transaction (128)",
-  maxTxnKeys: "most keys that one transaction visits, if it writes (100000)",
-  flushIntervalMs: "milliseconds between two flushes of the state to disk (1000)",
-  trailingEntries: "writes that the log keeps for slow members (5000)",
-  maxWatchers: "most watchers on one member; further ones get TOO_MANY_REQUESTS (262144)",
-  maxClientMemoryBytes: "memory in bytes for all client connections together (1073741824)",
+  heartbeatIntervalMs: "heartbeat interval of the leader, in milliseconds (100)",
+  electionTimeoutMs: "election timeout: milliseconds without a leader until a member campaigns (1000)",
+  maxRequestBytes: "maximum request size in bytes (1572864)",
+  maxTxnOps: "maximum number of operations in a transaction (128)",
+  maxTxnKeys: "maximum number of keys that a write transaction may visit (100000)",
+  flushIntervalMs: "milliseconds between flushes of the state to disk (1000)",
+  trailingEntries: "log entries kept after log compaction, so that slow followers can catch up (5000)",
+  maxWatchers: "maximum number of watchers per member; more are rejected with TOO_MANY_REQUESTS (262144)",
+  maxClientMemoryBytes: "memory limit in bytes for all client connections together (1073741824)",
   authTokenTtlMs: "milliseconds for which a user's login is valid (until the password changes)",
   watchProgressIntervalMs: "milliseconds between two progress notifications of a watch without events (600000)",
-  quotaBackendBytes: "bytes of the state above which writes are refused with NO_SPACE (0: 2 GiB; -1: no quota)",
+  quotaBackendBytes:
+    "backend quota: DB size in bytes above which writes are rejected with NO_SPACE (0: 2 GiB; -1: no quota)",
 } as const;
 /** The minimum of each setting, if it is not 1. */
 export const MINIMUMS: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
 /** PEM files, under etcd's names. */
 export const TLS_FILES = {
-  certFile: "certificate for addresses that begin with wss:// or https://",
-  keyFile: "key of that certificate",
-  trustedCaFile: "authorities that sign the certificates of clients and members",
-  peerCertFile: "certificate that other members see (the value of certFile)",
-  peerKeyFile: "key of the certificate that other members see (the value of keyFile)",
-  peerTrustedCaFile: "authorities that sign the certificates of members (the value of trustedCaFile)",
+  certFile: "TLS certificate for wss:// and https:// URLs",
+  keyFile: "private key of the TLS certificate",
+  trustedCaFile: "CA bundle to verify client and peer certificates",
+  peerCertFile: "TLS certificate for peer connections (the value of certFile)",
+  peerKeyFile: "private key of the peer certificate (the value of keyFile)",
+  peerTrustedCaFile: "CA bundle to verify peer certificates (the value of trustedCaFile)",
 } as const;
 export const TLS_FLAGS = {
-  clientCertAuth: "clients need a certificate (true if their authorities are set)",
-  peerClientCertAuth: "other members need a certificate (true if their authorities are set)",
+  clientCertAuth: "require client certificates, for mutual TLS (true if a trusted CA is set)",
+  peerClientCertAuth: "require peer certificates, for mutual TLS (true if a trusted CA is set for peers)",
 } as const;
 
 /** The server applies the defaults for settings that are missing here. */
@@ -91,7 +92,7 @@ const ETCD_FLAGS: Readonly<Record<string, Flag>> = {
     description: "time between two progress notifications of a watch without events (10m)",
     parse: (text) => {
       const [ms, least] = [Math.round(parseDuration(text)), MINIMUMS.watchProgressIntervalMs!];
-      if (ms < least) throw new InvalidArgumentError(`Give a duration of at least ${least}ms.`);
+      if (ms < least) throw new InvalidArgumentError(`Expected a duration of at least ${least}ms.`);
       return ms;
     },
   },
@@ -104,7 +105,8 @@ export function parseMemberList(text: string): readonly StaticMember[] {
   return commaList(text).map((item) => {
     const equals = item.indexOf("=");
     const [name, peerUrl] = [item.slice(0, equals), item.slice(equals + 1)];
-    if (equals < 1 || peerUrl === "") throw new InvalidArgumentError("Write name=ws://host:port,name=ws://host:port.");
+    if (equals < 1 || peerUrl === "")
+      throw new InvalidArgumentError("Expected name=ws://host:port,name=ws://host:port.");
     return { name, peerUrl };
   });
 }
@@ -119,14 +121,14 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
     )
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .setting("jwt-key-file", "<file>", "public keys (PEM) or secret, for JSON Web Tokens of users")
-    .setting("jwt-audience", "<text>", "claim aud that JSON Web Tokens must have (not checked)")
-    .setting("jwt-issuer", "<text>", "claim iss that JSON Web Tokens must have (not checked)")
+    .setting("jwt-audience", "<text>", "aud claim that JSON Web Tokens must have (not checked)")
+    .setting("jwt-issuer", "<text>", "iss claim that JSON Web Tokens must have (not checked)")
     .switch(
       "insecure",
-      "allow clients on other machines without certificates; anyone who reaches the port may do everything",
+      "allow clients on other machines without certificates; anyone who can reach the port has full access",
     )
-    .setting("allowed-origins", "<list>", "web origins whose pages may connect (none)", commaList)
-    .choice("ui", "<mode>", "what the web page at /ui/ may do (edit on loopback, else read)", UI_MODES)
+    .setting("allowed-origins", "<list>", "origins from which browsers may connect, for CORS (none)", commaList)
+    .choice("ui", "<mode>", "what the web UI at /ui/ may do (edit on loopback, else read)", UI_MODES)
     .switch("etcd-api", "serve etcd's gRPC and JSON API; --etcd-api=false turns it off (true)")
     .choice("log-level", "<level>", "debug, info, warn, error or silent (warn)", LOG_LEVELS);
   for (const [name, what] of Object.entries(TLS_FILES)) command.setting(kebab(name), "<file>", what);
@@ -139,7 +141,7 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
     .choice(
       "auto-compaction-mode",
       "<mode>",
-      "forget old revisions by time or by number (periodic)",
+      "keep history by time or by number of revisions (periodic)",
       AUTO_COMPACTION_MODES,
     )
     .setting(

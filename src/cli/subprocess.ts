@@ -126,7 +126,9 @@ export async function runCommand(
       if (isGroupRunning(group)) end("SIGTERM");
       while (isGroupRunning(group)) {
         if (killedAt !== undefined && performance.now() - killedAt > KILL_WAIT_MS) {
-          process.stderr.write(`processes of the command still run and cannot be killed (process group ${group})\n`);
+          process.stderr.write(
+            `processes of the command are still running and cannot be killed (process group ${group})\n`,
+          );
           break;
         }
         await delay(POLL_MS);

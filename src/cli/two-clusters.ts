@@ -15,9 +15,9 @@ export interface TwoClusters {
 
 export function addClusterFlags(command: QuorateCommand): QuorateCommand {
   return command
-    .requiredOption("--from <list>", "members of the first cluster", commaList)
-    .requiredOption("--to <list>", "members of the second cluster", commaList)
-    .option("--prefix <prefix>", "only keys that begin with this")
+    .requiredOption("--from <list>", "endpoints of the first cluster", commaList)
+    .requiredOption("--to <list>", "endpoints of the second cluster", commaList)
+    .option("--prefix <prefix>", "only keys with this prefix")
     .addOption(
       new Option("--to-user <name[:password]>", "user for --to, if --user is only for --from").env("QUORATE_TO_USER"),
     );

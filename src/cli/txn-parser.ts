@@ -91,7 +91,7 @@ function parseCompare(line: string): Compare {
     const digits = decodeUtf8(value.bytes);
     const parsed = Number(digits);
     if (!/^[+-]?[0-9]+$/.test(digits) || !Number.isSafeInteger(parsed)) {
-      throw new Error(`invalid txn compare request: ${line} (${quote(value.bytes)} is not a whole number)`);
+      throw new Error(`invalid txn compare request: ${line} (${quote(value.bytes)} is not an integer)`);
     }
     return parsed;
   };

@@ -46,7 +46,7 @@ export async function watchOnce(
 export async function watchInteractively(globals: Globals): Promise<void> {
   await withReachableClient(globals, async (client, { signal }) => {
     const watches: Watch[] = [];
-    if (process.stdin.isTTY) process.stderr.write("type a watch in each line, such as: watch greeting\n");
+    if (process.stdin.isTTY) process.stderr.write("type one watch per line, such as: watch greeting\n");
     const input = createInterface({ input: process.stdin });
     signal.addEventListener("abort", () => input.close(), { once: true });
     let failure: unknown;
@@ -164,7 +164,7 @@ async function runWith(words: readonly string[], input: Uint8Array, env: Readonl
     const long = Object.keys(env).filter((name) => env[name]!.length > SAFE_ENV_LENGTH);
     if ((error as NodeJS.ErrnoException).code !== "E2BIG" || long.length === 0) throw error;
     process.stderr.write(
-      `${long.join(" and ")}: too long for a variable. The command can read the value from its input\n`,
+      `${long.join(" and ")}: too long for an environment variable. The command can read the value from stdin\n`,
     );
     return runCommand(words, Object.fromEntries(Object.entries(env).filter(([name]) => !long.includes(name))), {
       input,

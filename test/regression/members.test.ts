@@ -195,5 +195,5 @@ test("a script that adds a member again, because its first run was interrupted, 
   expect(await quorate(add)).toMatchObject({ code: 0 });
   expect((await quorate(add)).stderr).toContain("if it is unstarted, it only has to be started");
   const replace = await quorate(["member", "replace", "n2", "--endpoints", node.clientUrl!]);
-  expect(replace.stderr).toContain(`${peerUrl} which has never run`);
+  expect(replace.stderr).toContain(`${peerUrl} (never started)`);
 }, 60_000);

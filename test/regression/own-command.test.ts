@@ -19,10 +19,10 @@ it("`quorate doctor` and the page name the file and the command with which the m
   const { members } = JSON.parse(launcher.stdout) as { members: { name: string; pid: number; clientUrl: string }[] };
   const endpoints = members.map(({ clientUrl }) => clientUrl.replace("ws://", "")).join();
   process.kill(members[1]!.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("start it again with: "));
+  await launcher.until(({ stderr }) => stderr.includes("restart it with: "));
 
   const command = `cd ${app} && npx quorate server --name n2 --config '${app}/else where/cluster.config.json'`;
-  expect(launcher.stderr).toContain(`start it again with: ${command}\n`);
+  expect(launcher.stderr).toContain(`restart it with: ${command}\n`);
   const { stdout } = await quorate(["doctor", "--endpoints", endpoints], { cwd: temporaryDir() });
   expect(stdout).toContain(
     `n2 does not answer\n  Start the member. If its data is lost, replace it. If nobody needs it, remove it.\n  ${command}\n`,

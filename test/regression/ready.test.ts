@@ -35,7 +35,7 @@ it("a member says that it waits for a majority, and is ready once there is one, 
     ]);
   const first = run("n1");
   await first.until(({ stderr }) => stderr.includes("clients ws://"));
-  expect(first.stderr).toContain("n1 waits for a majority of n1, n2, n3");
+  expect(first.stderr).toContain("n1 is waiting for a quorum of n1, n2, n3");
   expect(first.stderr).not.toContain("ready");
   first.kill("SIGKILL");
   await first.ended;

@@ -10,7 +10,7 @@ test("member replace brings a lost member back, and nobody warns that the former
   const { pid } = ready.members.find(({ name }) => name === "n3")!;
   rmSync(join(dir, "n3"), { recursive: true });
   process.kill(pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("start it again with"));
+  await launcher.until(({ stderr }) => stderr.includes("restart it with"));
   expect(await quorate(["member", "replace", "n3", "--endpoints", endpoints])).toMatchObject({ code: 0 });
   await launcher.until(({ stdout, stderr }) => (stdout + stderr).split("n3 is up").length > 2);
   expect(launcher.stdout + launcher.stderr).not.toContain("MEMBER_REMOVED");

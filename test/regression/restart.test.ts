@@ -84,7 +84,7 @@ test("a damaged member is named, the others serve, and what is said brings it ba
 
   const two = await startCluster(dir);
   expect(two.ready.members).toHaveLength(2);
-  await two.launcher.until(({ stderr }) => stderr.includes("Then it starts by itself"));
+  await two.launcher.until(({ stderr }) => stderr.includes("It then restarts automatically"));
   expect(two.launcher.stderr).toMatch(/member replace n3 .* &&\n +rm -r /);
   await followAdvice(two, /n3 .*damaged/);
 }, 120_000);
@@ -94,8 +94,8 @@ test("with two of three directories gone it says so, and its commands save what 
   for (const name of ["n2", "n3"]) rmSync(join(dir, name), { recursive: true });
 
   const refused = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
-  expect(refused).toMatchObject({ code: 1, stdout: "", stderr: expect.stringMatching(/no majority/) });
-  const commands = commandsIn(refused.stderr.slice(refused.stderr.indexOf("no majority")));
+  expect(refused).toMatchObject({ code: 1, stdout: "", stderr: expect.stringMatching(/not a quorum/) });
+  const commands = commandsIn(refused.stderr.slice(refused.stderr.indexOf("not a quorum")));
   expect(commands.map(([first, second]) => `${first} ${second}`)).toEqual([
     "snapshot save",
     "snapshot restore",
@@ -118,7 +118,7 @@ test("it says so too where the last one with data had been replaced before, and 
   await stop(two.launcher);
   for (const name of ["n1", "n2"]) rmSync(join(dir, name), { recursive: true });
   const refused = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
-  expect(refused).toMatchObject({ code: 1, stderr: expect.stringMatching(/no majority[\s\S]*snapshot save/) });
+  expect(refused).toMatchObject({ code: 1, stderr: expect.stringMatching(/not a quorum[\s\S]*snapshot save/) });
 }, 120_000);
 
 test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", async () => {

@@ -30,7 +30,7 @@ describe("quorate watch with a command", () => {
       `${size} bytes, "app.json", unset`,
       '11 bytes, "app.json", "short again"',
     ]);
-    expect(running.stderr).toMatch(/^ETCD_WATCH_VALUE: too long for a variable.*\n$/);
+    expect(running.stderr).toMatch(/^ETCD_WATCH_VALUE: too long for an environment variable.*\n$/);
   });
 });
 
@@ -40,7 +40,7 @@ describe("at a terminal", () => {
     ["put greeting", "type the value, and press Ctrl-D twice at its end"],
     ["txn", "type the transaction, and press Ctrl-D twice at its end"],
     ["user add ann --interactive=false", "type the password, and press Ctrl-D twice at its end"],
-    ["watch -i", "type a watch in each line, such as: watch greeting"],
+    ["watch -i", "type one watch per line, such as: watch greeting"],
   ])("`quorate %s` says what it waits for", async (words, said) => {
     const { endpoints } = await member();
     const command = `exec '${process.execPath}' '${MAIN}' ${words} --endpoints ${endpoints}`;

@@ -165,7 +165,7 @@ test("whoever grants `shop/*` or `shop/` hears that this is a single key", async
   const { node } = await member();
   const grant = ["--endpoints", new URL(node.clientUrl!).host, "role", "grant-permission", "ann", "read"];
   const env = { QUORATE_USER: `root:${PASSWORD}` };
-  const all = "for all keys that begin with war/, grant war/ with --prefix";
+  const all = "for all keys with the prefix war/, grant war/ with --prefix";
   for (const key of ["war/*", "war/"]) {
     const stderr = `warning: this is only the key ${key}; ${all}\n`;
     expect(await quorate([...grant, key], { env })).toMatchObject({ code: 0, stdout: "Role ann updated\n", stderr });
@@ -173,7 +173,7 @@ test("whoever grants `shop/*` or `shop/` hears that this is a single key", async
   expect(await quorate([...grant, "war/", "--prefix"], { env })).toMatchObject({ code: 0, stderr: "" });
 });
 
-const NEEDS_USER = "this cluster has users: give `--user NAME`, or set QUORATE_USER";
+const NEEDS_USER = "authentication is enabled: pass `--user NAME`, or set QUORATE_USER";
 
 test("a command without a user says how to give one", async () => {
   const { node } = await member();

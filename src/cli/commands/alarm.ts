@@ -2,17 +2,15 @@
 import { print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
 
 export function registerAlarm(program: QuorateCommand): void {
-  const alarm = program
-    .subcommand("alarm", "the alarms of the cluster: list and disarm")
-    .examples("$ quorate alarm list");
+  const alarm = program.subcommand("alarm", "list or disarm the cluster's alarms").examples("$ quorate alarm list");
 
   alarm
-    .subcommand("list", "the active alarms")
+    .subcommand("list", "list the active alarms")
     .examples("$ quorate alarm list")
     .run((globals) => requestAndPrint(globals, { kind: "alarm", action: "get" }));
 
   alarm
-    .subcommand("disarm", "release all alarms; a member that is still out of space raises its own again")
+    .subcommand("disarm", "disarm all alarms; a member that is still out of space raises its alarm again")
     .examples("$ quorate alarm disarm")
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {

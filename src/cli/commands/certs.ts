@@ -9,25 +9,26 @@ function parseHosts(text: string): readonly (readonly string[])[] {
   return commaList(text).map((machine) => {
     const names = machine.split("+").map((name) => name.trim());
     const wrong = names.find((name) => !NAME.test(name));
-    if (names[0] === "client") throw new InvalidArgumentError('"client" is the folder for clients.');
-    if (wrong !== undefined) throw new InvalidArgumentError(`"${wrong}" is no host name or address.`);
+    if (names[0] === "client")
+      throw new InvalidArgumentError('"client" is the name of the directory for client certificates.');
+    if (wrong !== undefined) throw new InvalidArgumentError(`"${wrong}" is not a host name or IP address.`);
     return names;
   });
 }
 
 export function registerCerts(program: QuorateCommand): void {
   const certs = program
-    .subcommand("certs", "certificates for a cluster that speaks TLS")
+    .subcommand("certs", "generate TLS certificates for a cluster")
     .examples("$ quorate certs init certs --hosts n1.example.org,n2.example.org");
 
   certs
     .subcommand(
       "init",
-      "make an authority, and a folder of certificates for each machine and for clients; run it again to renew them",
+      "create a certificate authority (CA), and a directory of certificates for each host and for clients; run it again to renew them",
     )
     .argument("<dir>")
-    .requiredOption("--hosts <list>", "the machines of the members; + joins several names of one machine", parseHosts)
-    .option("--days <n>", "how long they are valid", wholeNumber(1, 36_500), 365)
+    .requiredOption("--hosts <list>", "the members' hosts; + joins several names of one host", parseHosts)
+    .option("--days <n>", "days until the certificates expire", wholeNumber(1, 36_500), 365)
     .examples(
       "$ quorate certs init certs --hosts n1.example.org,n2.example.org",
       "$ quorate certs init certs --hosts n1.example.org+10.0.0.1",
@@ -41,7 +42,7 @@ export function registerCerts(program: QuorateCommand): void {
         await makeCertificates(dir, hosts, days);
         const folders = hosts.map((names) => `${dir}/${names[0]}`).join(", ");
         process.stdout.write(
-          `${dir}/ca.key signs certificates: keep it safe, and away from the members\n${folders}: each for its machine\n${dir}/client: for clients\n`,
+          `${dir}/ca.key signs certificates: keep it secret, and do not copy it to the members\n${folders}: one for each host\n${dir}/client: for clients\n`,
         );
       },
     );

@@ -14,15 +14,15 @@ interface PerfOptions {
 
 export function registerCheck(program: QuorateCommand): void {
   const check = program
-    .subcommand("check", "check that a cluster is fast enough")
+    .subcommand("check", "check the performance of a cluster")
     .examples("$ quorate check perf --load m");
 
   check
-    .subcommand("perf", "write for a minute at a load's rate, and judge throughput and latency")
+    .subcommand("perf", "run a write load for a minute, and check throughput and latency")
     .option("--load <load>", "s (small), m (medium), l (large) or xl (xLarge)", "s")
     .option(
       "--prefix <prefix>",
-      "prefix of the keys to write; no key may have it, and all are deleted afterwards",
+      "prefix of the test keys; it must be unused, and its keys are deleted afterwards",
       "/etcdctl-check-perf/",
     )
     .option("--auto-compact", "compact afterwards")
@@ -32,9 +32,12 @@ export function registerCheck(program: QuorateCommand): void {
     .run(async (globals, options: PerfOptions) => {
       const load: Load | undefined = Object.hasOwn(LOADS, options.load) ? LOADS[options.load] : undefined;
       if (load === undefined) fail("badFeature", `unknown load option ${options.load}`);
-      if (options.prefix === "") fail("badArguments", "give a prefix: everything below it is deleted afterwards");
+      if (options.prefix === "")
+        fail("badArguments", "--prefix must not be empty: all keys with the prefix are deleted afterwards");
       if (options.autoDefrag === true) {
-        process.stderr.write("--auto-defrag: quorate frees space by itself, so there is nothing to defragment\n");
+        process.stderr.write(
+          "--auto-defrag: quorate reclaims space automatically, so there is nothing to defragment\n",
+        );
       }
       const { checkPerf } = await import("../check-perf-run.ts");
       const passed = await checkPerf(globals, {

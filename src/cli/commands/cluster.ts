@@ -4,17 +4,17 @@ import { addSettings, settingsOf } from "../settings.ts";
 
 export function registerCluster(program: QuorateCommand): void {
   const command = program
-    .subcommand("cluster", "start every member of a cluster on this machine; Ctrl-C stops them")
+    .subcommand("cluster", "run a local cluster on this machine, until Ctrl-C")
     .setting("nodes", "<n>", "number of members (3)", wholeNumber(1, 9))
-    .setting("dir", "<dir>", "data directory; each member takes a folder in it (quorate-data)")
+    .setting("dir", "<dir>", "data directory; each member uses a subdirectory (quorate-data)")
     .setting(
       "base-port",
       "<port>",
-      "member i takes port+2(i-1) for clients and the next for peers (7400); 0: free ports",
+      "member i uses port+2(i-1) for clients and the next port for peers (7400); 0: free ports",
       wholeNumber(0, 65_000),
     )
-    .switch("tls", "encrypt everything, with certificates made in the data directory")
-    .option("--restart", "start a member again when it dies")
+    .switch("tls", "use TLS for clients and peers, with certificates generated in the data directory")
+    .option("--restart", "restart a member when it exits")
     .option("--json", "print the ready line as one JSON object");
   addSettings(command)
     .examples(

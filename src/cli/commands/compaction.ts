@@ -5,9 +5,9 @@ export function registerCompaction(program: QuorateCommand): void {
   program
     .command("compaction")
     .alias("compact")
-    .description("forget the history of every key below a revision")
+    .description("compact the key history: discard all revisions before the given one")
     .argument("<revision>", "older revisions can no longer be read", wholeNumber(-Number.MAX_SAFE_INTEGER))
-    .option("--physical", "wait until the space has been given back")
+    .option("--physical", "wait until the space has been reclaimed")
     .examples("$ quorate compaction 1234", "$ quorate compaction 1234 --physical")
     .run((globals, revision: number, { physical }: { readonly physical?: boolean }) =>
       requestAndPrint(globals, { kind: "compact", revision, physical }, { revision }),

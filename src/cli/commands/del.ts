@@ -8,7 +8,7 @@ export function registerDel(program: QuorateCommand): void {
   const command = program
     .subcommand("del", "delete a key or a range of keys")
     .argument("<key>")
-    .argument("[range_end]", "the first key after the range; give --range too");
+    .argument("[range_end]", "end of the range (exclusive); also pass --range");
   addDelFlags(command)
     .examples("$ quorate del greeting", "$ quorate del jobs/ --prefix --prev-kv")
     .run(async (globals, key: string, rangeEnd: string | undefined, options: DelFlags) => {
@@ -20,7 +20,7 @@ export function registerDel(program: QuorateCommand): void {
       if (rangeEnd !== undefined && options.range !== true) {
         // Warn as etcdctl does: a user who meant two keys, not a range, can still stop the command.
         process.stderr.write(
-          `warning: this deletes every key from ${key} up to ${rangeEnd}, not these two keys; stop with Ctrl-C, or say --range\n`,
+          `warning: this deletes every key from ${key} up to ${rangeEnd}, not these two keys; stop with Ctrl-C, or pass --range\n`,
         );
         const { setTimeout: delay } = await import("node:timers/promises");
         await delay(2_000);

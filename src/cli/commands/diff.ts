@@ -19,16 +19,16 @@ export function registerDiff(program: QuorateCommand): void {
   addClusterFlags(command)
     .option(
       "--settle <duration>",
-      "report only differences that last this long, because a mirror is a little behind (5s)",
+      "report only differences that last this long, to allow for a mirror's lag (5s)",
       parseDuration,
     )
     .option("--json", "print JSON, with keys in base64")
     .addHelpText(
       "after",
       `
-Prints each key that differs, and ends with code 1 if there is one:
+Prints each key that differs, and exits with code 1 if there is one:
   - only --from has it           ~ the values differ
-  + only --to has it             ! only one of them has it on a lease`,
+  + only --to has it             ! it has a lease in only one cluster`,
     )
     .examples("$ quorate diff --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, options: DiffOptions) => {
@@ -48,8 +48,8 @@ Prints each key that differs, and ends with code 1 if there is one:
         if (different > found.length) process.stdout.write(`... only the first ${LISTED_MAX} are listed\n`);
         const { missing, extra, value, lease } = counts;
         process.stdout.write(
-          `--from: ${from.keys} keys, ${from.leased} on leases; --to: ${to.keys} keys, ${to.leased} on leases\n` +
-            `${different === 0 ? "no difference" : `${different} different: ${missing} missing, ${extra} extra, ${value} with another value, ${lease} with a lease in one of them only`}\n`,
+          `--from: ${from.keys} keys, ${from.leased} with leases; --to: ${to.keys} keys, ${to.leased} with leases\n` +
+            `${different === 0 ? "no difference" : `${different} different: ${missing} missing, ${extra} extra, ${value} with different values, ${lease} with a lease in only one cluster`}\n`,
         );
       }
       if (different > 0) throw new SilentExit(EXIT.error);

@@ -4,9 +4,9 @@ import type { QuorateCommand } from "../globals.ts";
 
 export function registerElect(program: QuorateCommand): void {
   program
-    .subcommand("elect", "stand in an election and lead until Ctrl-C, or listen to who leads")
+    .subcommand("elect", "campaign in a leader election and lead until Ctrl-C, or observe the leader")
     .usage("[options] <name> [proposal]")
-    .argument("<name>", "of the election")
+    .argument("<name>", "name of the election")
     .argument("[proposal]", "the value to proclaim as leader")
     .option("-l, --listen", "print each leader's key and value")
     .examples("$ quorate elect scheduler node-1", "$ quorate elect --listen scheduler")

@@ -23,12 +23,12 @@ interface EndpointOptions {
 
 export function registerEndpoint(program: QuorateCommand): void {
   const endpoint = program
-    .subcommand("endpoint", "status, health and hash of each member")
+    .subcommand("endpoint", "show the status, health or hash of each member")
     .examples("$ quorate endpoint status -w table");
 
   endpoint
-    .subcommand("status", "version, size, leader and log position of each member")
-    .option("--cluster", "ask every member of the cluster, not only --endpoints")
+    .subcommand("status", "show each member's version, DB size, leader and Raft index")
+    .option("--cluster", "query every member of the cluster, not only --endpoints")
     .examples("$ quorate endpoint status --cluster -w table")
     .run(async (globals, options: EndpointOptions) => {
       const { responses, failed } = await queryEndpoints(globals, options, "status", (client, at, call) =>
@@ -47,8 +47,8 @@ export function registerEndpoint(program: QuorateCommand): void {
     });
 
   endpoint
-    .subcommand("hashkv", "hash of each member's history, comparable at equal revisions")
-    .option("--cluster", "ask every member of the cluster, not only --endpoints")
+    .subcommand("hashkv", "show the hash of each member's key history, comparable at equal revisions")
+    .option("--cluster", "query every member of the cluster, not only --endpoints")
     .option("--rev <n>", "up to this revision (the current one)", wholeNumber(0))
     .examples("$ quorate endpoint hashkv --cluster")
     .run(async (globals, options: EndpointOptions) => {
@@ -61,9 +61,9 @@ export function registerEndpoint(program: QuorateCommand): void {
     });
 
   endpoint
-    .subcommand("health", "whether each member can commit")
-    .option("--cluster", "ask every member of the cluster, not only --endpoints")
-    .option("--live", "only whether each member answers, also without a majority")
+    .subcommand("health", "check that each member can commit a proposal")
+    .option("--cluster", "query every member of the cluster, not only --endpoints")
+    .option("--live", "liveness check: only test that each member responds, even without a quorum")
     .examples("$ quorate endpoint health --cluster")
     .run(async (globals, options: EndpointOptions) => {
       const endpoints = await endpointsOf(globals, options);
@@ -116,7 +116,7 @@ async function queryEndpoints<T>(
 /** As in etcdctl, healthy members go to stdout and the others to stderr. */
 function printHealth({ endpoint, health, tookMs, error }: EndpointHealth, live: boolean): void {
   const [healthyText, unhealthyText] = live
-    ? ["answers", "does not answer"]
+    ? ["is live", "is not responding"]
     : ["is healthy: successfully committed proposal", "is unhealthy: failed to commit proposal"];
   if (health) process.stdout.write(`${endpoint} ${healthyText}: took = ${tookMs.toFixed(6)}ms\n`);
   else process.stderr.write(`${endpoint} ${unhealthyText}: ${error}\n`);

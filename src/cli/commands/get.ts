@@ -8,7 +8,7 @@ export function registerGet(program: QuorateCommand): void {
   const command = program
     .subcommand("get", "get a key or a range of keys")
     .argument("<key>")
-    .argument("[range_end]", "the first key after the range");
+    .argument("[range_end]", "end of the range (exclusive)");
   addGetFlags(command)
     .examples("$ quorate get greeting", "$ quorate get jobs/ --prefix --limit 10 -w json")
     .run(async (globals, key: string, rangeEnd: string | undefined, options: GetFlags) => {

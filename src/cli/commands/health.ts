@@ -3,15 +3,15 @@ import { type QuorateCommand, wholeNumber } from "../globals.ts";
 
 export function registerDoctor(program: QuorateCommand): void {
   program
-    .subcommand("doctor", "what is wrong, and what to do (exit code 1)")
+    .subcommand("doctor", "run health checks and suggest fixes (exit code 1 on issues)")
     .examples("$ quorate doctor", "$ quorate doctor -w json")
     .run(async (globals) => (await import("../health.ts")).runDoctor(globals));
 }
 
 export function registerTop(program: QuorateCommand): void {
   program
-    .subcommand("top", "the members and what is wrong, each second until q")
-    .option("-n, --count <times>", "print the table this many times, then end", wholeNumber(1))
+    .subcommand("top", "show live member metrics and health issues; q quits")
+    .option("-n, --count <times>", "print the table this many times, then exit", wholeNumber(1))
     .examples("$ quorate top", "$ quorate top -n 1")
     .run(async (globals, { count }: { readonly count?: number }) => {
       const { runTop: follow } = await import("../health.ts");

@@ -8,19 +8,23 @@ const ID = "hexadecimal, as `lease grant` prints it";
 
 export function registerLease(program: QuorateCommand): void {
   const lease = program
-    .subcommand("lease", "grant, revoke, keep alive, look at or list leases")
+    .subcommand("lease", "grant, revoke, keep alive, inspect or list leases")
     .examples("$ quorate lease grant 60", "$ quorate put service up --lease 694d5765fc71500b", "$ quorate lease list");
 
   lease
-    .subcommand("grant", "make a lease")
-    .argument("<ttl>", "seconds that it lasts unless it is kept alive", wholeNumber(-Number.MAX_SAFE_INTEGER))
+    .subcommand("grant", "create a lease")
+    .argument(
+      "<ttl>",
+      "TTL: seconds until the lease expires unless it is kept alive",
+      wholeNumber(-Number.MAX_SAFE_INTEGER),
+    )
     .examples("$ quorate lease grant 60")
     .run((globals, ttl: number) =>
       withErrorPrefix("failed to grant lease", requestAndPrint(globals, { kind: "leaseGrant", ttl })),
     );
 
   lease
-    .subcommand("revoke", "end a lease and delete its keys")
+    .subcommand("revoke", "revoke a lease and delete its keys")
     .argument("<lease-id>", ID, parseLease)
     .examples("$ quorate lease revoke 694d5765fc71500b")
     .run((globals, id: LeaseId) =>
@@ -28,9 +32,9 @@ export function registerLease(program: QuorateCommand): void {
     );
 
   lease
-    .subcommand("timetolive", "show how much a lease has left")
+    .subcommand("timetolive", "show a lease's remaining TTL")
     .argument("<lease-id>", ID, parseLease)
-    .option("--keys", "name the keys attached to it")
+    .option("--keys", "list the attached keys")
     .examples("$ quorate lease timetolive 694d5765fc71500b --keys")
     .run((globals, id: LeaseId, { keys = false }: { readonly keys?: boolean }) =>
       requestAndPrint(globals, { kind: "leaseTimeToLive", id, keys }, { keys }),
@@ -42,7 +46,7 @@ export function registerLease(program: QuorateCommand): void {
     .run((globals) => requestAndPrint(globals, { kind: "leaseList", onlyReadable: true }));
 
   lease
-    .subcommand("keep-alive", "keep a lease alive until it ends or Ctrl-C")
+    .subcommand("keep-alive", "keep a lease alive until Ctrl-C, or until it expires or is revoked")
     .argument("<lease-id>", ID, parseLease)
     .option("--once", "renew it once")
     .examples("$ quorate lease keep-alive 694d5765fc71500b")

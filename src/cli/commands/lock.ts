@@ -4,15 +4,15 @@ import { afterDashes, type QuorateCommand, wholeNumber } from "../globals.ts";
 
 export function registerLock(program: QuorateCommand): void {
   program
-    .subcommand("lock", "hold a lock until Ctrl-C, or while a command runs")
+    .subcommand("lock", "hold a distributed lock until Ctrl-C, or while a command runs")
     .usage("[options] <name> [-- command args...]")
-    .argument("<name>", "of the lock")
+    .argument("<name>", "name of the lock")
     .argument("[command...]", "command to run while the lock is held; write -- before it if it has flags")
-    .option("--ttl <seconds>", "seconds until others get the lock of a holder that has crashed", wholeNumber(1), 10)
+    .option("--ttl <seconds>", "session TTL: seconds until a crashed holder's lock is released", wholeNumber(1), 10)
     .examples(
       "$ quorate lock jobs/nightly",
       "$ quorate lock jobs/nightly -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'",
-      "  without a command, prints the lock's key; with one, ends with its exit code",
+      "  without a command, prints the lock's key; with one, exits with its exit code",
     )
     .run(async (globals, name: string, words: readonly string[], options: { readonly ttl: number }) => {
       // With an unset variable, `quorate lock $NAME -- command` has no name. Do not mistake the command for the name.

@@ -15,7 +15,7 @@ export function parseMemberId(text: string): MemberId {
 
 export const ID = "hexadecimal, as `member list` prints it";
 
-const PEER_URLS = "where the other members reach this one, such as ws://127.0.0.1:7407";
+const PEER_URLS = "the member's peer URLs, such as ws://127.0.0.1:7407";
 
 interface UrlOptions {
   readonly peerUrls?: readonly string[];
@@ -29,7 +29,7 @@ export function registerMember(program: QuorateCommand): void {
 
   member
     .subcommand("list", "list the members")
-    .option("--consistency <l|s>", "l: linearizable; s: the list that one member knows, perhaps an old one", "l")
+    .option("--consistency <l|s>", "l: linearizable; s: serializable, one member's list, which may be stale", "l")
     .examples("$ quorate member list -w table")
     .run(async (globals, options: { readonly consistency: string }) => {
       if (options.consistency !== "l" && options.consistency !== "s") {
@@ -59,7 +59,7 @@ export function registerMember(program: QuorateCommand): void {
           `start it with: ${withRunnableCommands(startCommand(name, urls[0]!, response.result.members))}\n`,
         );
         if (response.result.members.length === 2 && options.learner !== true)
-          process.stderr.write("until it runs, nobody can write\n");
+          process.stderr.write("the cluster has no quorum until the new member runs: writes are unavailable\n");
       });
     });
 
@@ -76,13 +76,13 @@ export function registerMember(program: QuorateCommand): void {
     .run((globals, id: MemberId) => requestAndPrint(globals, { kind: "memberRemove", id }, { verb: "remove", id }));
 
   member
-    .subcommand("promote", "let a learner vote")
+    .subcommand("promote", "promote a learner to a voting member")
     .argument("<member-id>", ID, parseMemberId)
     .examples("$ quorate member promote c89feb932daef420")
     .run((globals, id: MemberId) => requestAndPrint(globals, { kind: "memberPromote", id }, { verb: "promote", id }));
 
   member
-    .subcommand("update", "change the peer addresses of a member")
+    .subcommand("update", "update the peer URLs of a member")
     .argument("<member-id>", ID, parseMemberId)
     .option("--peer-urls <list>", PEER_URLS, commaList)
     .examples("$ quorate member update c89feb932daef420 --peer-urls ws://127.0.0.1:7501")
@@ -104,7 +104,7 @@ async function replace(globals: Globals, nameOrId: string): Promise<void> {
     const { members } = await client.members.list(call);
     const lost = members.find(({ id, name }) => name === nameOrId || id === parseId(nameOrId));
     if (lost === undefined) {
-      const names = members.map(({ name, peerUrls }) => name || `${peerUrls.join()} which has never run`);
+      const names = members.map(({ name, peerUrls }) => name || `${peerUrls.join()} (never started)`);
       return fail(
         "error",
         `there is no member ${nameOrId} (there are ${names.join(", ")}): \`quorate member add\` adds one`,
@@ -126,7 +126,7 @@ async function replace(globals: Globals, nameOrId: string): Promise<void> {
       throw error;
     }
     process.stderr.write(
-      `now start ${name} with an empty data directory. If \`quorate cluster\` runs, it does so by itself\n`,
+      `now start ${name} with an empty data directory. A running \`quorate cluster\` does this automatically\n`,
     );
   });
 }

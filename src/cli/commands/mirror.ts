@@ -9,14 +9,14 @@ interface MirrorFlags extends TwoClusters {
 export function registerMirror(program: QuorateCommand): void {
   const command = program.subcommand(
     "mirror",
-    "copy all keys of a cluster to another one, and then each change; either may be a real etcd",
+    "copy all keys of a cluster to another one, and then replicate each change; either may be a real etcd",
   );
   addClusterFlags(command)
     .option("--replace", "overwrite the keys in --to, and delete those that --from does not have")
     .addHelpText(
       "after",
-      `\nKeys on leases are left out: they belong to sessions and locks.
-Runs until Ctrl-C. To continue later, give --replace.`,
+      `\nKeys attached to leases are skipped: they belong to sessions and locks.
+Runs until Ctrl-C. To resume later, pass --replace.`,
     )
     .examples("$ quorate mirror --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, flags: MirrorFlags) => {
@@ -27,10 +27,10 @@ Runs until Ctrl-C. To continue later, give --replace.`,
           ...{ ...pairs, replace: flags.replace === true },
           onCopied(keys) {
             bar.end();
-            process.stdout.write(`copied ${keys} keys. Now copying each change, until Ctrl-C\n`);
+            process.stdout.write(`copied ${keys} keys. Now replicating each change, until Ctrl-C\n`);
           },
           onRetry(why) {
-            if (why !== lastError) process.stderr.write(`still trying: ${why}\n`);
+            if (why !== lastError) process.stderr.write(`retrying: ${why}\n`);
             lastError = why;
           },
         }),

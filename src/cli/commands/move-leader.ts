@@ -6,7 +6,7 @@ import { ID, parseMemberId } from "./member.ts";
 
 export function registerMoveLeader(program: QuorateCommand): void {
   program
-    .subcommand("move-leader", "hand leadership over to another member")
+    .subcommand("move-leader", "transfer leadership to another member")
     .argument("<member-id>", ID, parseMemberId)
     .examples("$ quorate move-leader c89feb932daef420")
     .run(async (globals, target: MemberId) => {

@@ -12,7 +12,7 @@ function parseReroute(text: string): Readonly<Record<string, string>> {
   const pairs = commaList(text).map((item) => {
     const [from = "", to = "", ...more] = item.split("=");
     if (!URL.canParse(from) || !URL.canParse(to) || more.length > 0) {
-      throw new InvalidArgumentError("Write ws://host:port=ws://host:port,....");
+      throw new InvalidArgumentError("Expected ws://host:port=ws://host:port,....");
     }
     return [from, to] as const;
   });
@@ -46,24 +46,16 @@ export function registerServer(program: QuorateCommand): void {
       "where the other members reach this one (the listen address)",
       parseSingleUrl,
     )
-    .switch("auto-tls", "encrypt for clients, with a certificate that this member makes")
-    .switch("peer-auto-tls", "encrypt between members, without verifying certificates; all members need this flag")
+    .switch("auto-tls", "use TLS for clients, with a self-signed certificate")
+    .switch("peer-auto-tls", "use TLS between members, without verifying certificates; all members need this flag")
     .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", parseMemberList)
     .setting("join", "<endpoints>", "join the running cluster at these endpoints, after `member add`", commaList)
-    .setting(
-      "reroute",
-      "<list>",
-      "dial other members elsewhere, as peer-url=url,...: through a proxy or a tunnel",
-      parseReroute,
-    )
+    .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(
       "--skip-wait-for-peers",
       "wait only 5 s for the other members; only if this member has not run since it was added or replaced",
     )
-    .option(
-      "--json",
-      'print a JSON object to stdout when the member is "waiting" for a majority, and when it is "ready"',
-    )
+    .option("--json", 'print a JSON object to stdout when the member is "waiting" for a quorum, and when it is "ready"')
     .addOption(new Option("--launched").hideHelp());
   addSettings(command)
     .examples(
@@ -87,11 +79,11 @@ export function registerServer(program: QuorateCommand): void {
       const join = options.join as readonly string[] | undefined;
       const initial = options.initialCluster as Peers | undefined;
       if (named === undefined && (cluster ?? join ?? initial) !== undefined) {
-        fail("badArguments", "give this member's name with --name");
+        fail("badArguments", "--name is required");
       }
       const name = named ?? "default";
       if (join !== undefined && initial !== undefined)
-        fail("badArguments", "--join and --initial-cluster exclude each other");
+        fail("badArguments", "--join and --initial-cluster are mutually exclusive");
       const own = cluster?.members.find((member) => member.name === name);
       if (cluster !== undefined && own === undefined && join === undefined) {
         const names = cluster.members.map((member) => member.name).join(", ");
@@ -121,9 +113,9 @@ export function registerServer(program: QuorateCommand): void {
       } = cluster ?? resolveCluster(settings, undefined);
       const autoTls = { clients: options.autoTls === true, members: options.peerAutoTls === true };
       if (autoTls.clients && given?.certFile !== undefined)
-        fail("badArguments", "--auto-tls and --cert-file exclude each other");
+        fail("badArguments", "--auto-tls and --cert-file are mutually exclusive");
       if (autoTls.members && given?.peerCertFile !== undefined)
-        fail("badArguments", "--peer-auto-tls and --peer-cert-file exclude each other");
+        fail("badArguments", "--peer-auto-tls and --peer-cert-file are mutually exclusive");
       const peers = initial ?? (cluster && membersReached(cluster.members));
       // A listen address from a flag also overrides the advertise address from the configuration file.
       const advertiseClientUrl =

@@ -23,13 +23,13 @@ interface RestoreFlags {
 
 export function registerSnapshot(program: QuorateCommand): void {
   const snapshot = program
-    .subcommand("snapshot", "save a member's state to a file, look into the file, restore a cluster from it")
+    .subcommand("snapshot", "back up and restore: save, inspect or restore a snapshot")
     .examples("$ quorate snapshot save backup.snap", "$ quorate snapshot status backup.snap -w table");
 
   snapshot
-    .subcommand("save", "save one member's state to a file; give at most one endpoint")
+    .subcommand("save", "save a snapshot of one member to a file; pass at most one endpoint")
     .argument("<file>")
-    .option("--dir, --data-dir <dir>", "read the data directory of a stopped member, instead of asking a running one")
+    .option("--dir, --data-dir <dir>", "read the data directory of a stopped member, instead of querying a running one")
     .examples(
       "$ quorate snapshot save backup.snap --endpoints 127.0.0.1:7400",
       "$ quorate snapshot save rescue.snap --data-dir quorate-data/n1",
@@ -42,7 +42,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     });
 
   snapshot
-    .subcommand("status", "verify a file and say what it holds: hash, revision, total keys, total size, version")
+    .subcommand("status", "verify a snapshot file and show its hash, revision, total keys, total size, version")
     .argument("<file>")
     .examples("$ quorate snapshot status backup.snap -w table")
     .run(async (globals, file: string) => {
@@ -54,7 +54,10 @@ export function registerSnapshot(program: QuorateCommand): void {
     });
 
   snapshot
-    .subcommand("restore", "make the data directory of a member of a new cluster, or with --config of all its members")
+    .subcommand(
+      "restore",
+      "restore a snapshot into the data directory of one member of a new cluster, or with --config of all its members",
+    )
     .argument("<file>")
     .option(
       "--dir, --data-dir <dir>",
@@ -67,7 +70,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
     .option("--bump-revision <n>", "add this to the revision (1000000000); 0 keeps it", wholeNumber(0))
     .option("--mark-compacted", "mark all older revisions as compacted; --bump-revision always does this")
-    .option("--without-users", "restore no users and roles, for example because the password of root is lost")
+    .option("--without-users", "restore no users and roles, for example because the root password is lost")
     .examples(
       "$ quorate snapshot restore backup.snap --data-dir data/restored",
       "$ quorate snapshot restore backup.snap --config restored.config.json",
@@ -109,7 +112,7 @@ async function save(file: string, command: Command): Promise<void> {
       // A removed member rejects this request.
       const status = await client.status(endpoints[0]!, { signal, timeoutMs }).catch(() => undefined);
       if (status?.leader !== undefined) return;
-      process.stderr.write("warning: this member has no leader, so the snapshot may lack newer writes of the others\n");
+      process.stderr.write("warning: this member has no leader, so the snapshot may be stale and lack newer writes\n");
     } catch (error) {
       bar.end();
       // etcdctl uses this exit code for any error of this command.
@@ -159,7 +162,7 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
   const { resolve } = await import("node:path");
   const { config, initialCluster, initialClusterToken: token, dataDir, name } = options;
   if (config !== undefined && initialCluster !== undefined) {
-    fail("badArguments", "--config and --initial-cluster exclude each other");
+    fail("badArguments", "--config and --initial-cluster are mutually exclusive");
   }
   if (config !== undefined) {
     const { advertisedMembers: membersReached, readClusterConfig, resolveCluster } = await import("../config.ts");

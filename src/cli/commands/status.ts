@@ -4,13 +4,13 @@ import type { Member } from "../../protocol/key-value.ts";
 import { EXIT, SilentExit } from "../exit.ts";
 import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 
-const NO_RESPONSE = "no answer";
+const NO_RESPONSE = "unreachable";
 
 export function registerStatus(program: QuorateCommand): void {
   program
-    .subcommand("status", "list the members with their addresses, and show who leads")
+    .subcommand("status", "list the members with their addresses and roles")
     .examples("$ quorate status")
-    .addHelpText("after", "\nEnds with code 1 if a member does not answer.")
+    .addHelpText("after", "\nExits with code 1 if a member does not respond.")
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
         await requireRunning(client, globals.endpoints, call);
@@ -32,7 +32,7 @@ async function rowOf(client: Client, member: Member, call: CallLimits): Promise<
   const status = await client.status(url, call).catch(() => undefined);
   const state = () => {
     if (status === undefined) return NO_RESPONSE;
-    if (status.leader === undefined) return "sees no leader";
+    if (status.leader === undefined) return "no leader";
     if (status.isLearner) return "learner";
     return status.leader === member.id ? "leader" : "follower";
   };

@@ -12,12 +12,12 @@ interface TreeOptions {
 
 export function registerTree(program: QuorateCommand): void {
   program
-    .subcommand("tree", "the keys as folders, and how many are in each")
-    .argument("[prefix]", "show only keys that begin with this", "")
-    .option("--separator <text>", "ends the name of a folder", "/")
-    .option("--depth <n>", "how many levels", wholeNumber(1), 2)
-    .option("--limit <n>", "the most entries of each folder", wholeNumber(1, 1_000), 100)
-    .option("--rev <n>", "the store as it was at this revision", wholeNumber(0))
+    .subcommand("tree", "show the keys as a tree of folders, with key counts")
+    .argument("[prefix]", "show only keys with this prefix", "")
+    .option("--separator <text>", "separator between folder names", "/")
+    .option("--depth <n>", "maximum depth", wholeNumber(1), 2)
+    .option("--limit <n>", "maximum number of entries per folder", wholeNumber(1, 1_000), 100)
+    .option("--rev <n>", "read at this revision", wholeNumber(0))
     .examples("$ quorate tree", "$ quorate tree jobs/ --depth 3")
     .run(async (globals, prefix: string, options: TreeOptions) => {
       const tree = await withClient(globals, (client, call) => read(client, call, prefix, options, options.depth));

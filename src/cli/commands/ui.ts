@@ -5,13 +5,13 @@ import { connectionOf, type QuorateCommand, requireRunning, wholeNumber, withCli
 
 export function registerUi(program: QuorateCommand): void {
   program
-    .subcommand("ui", "show the cluster in a browser, with the certificates and the user of this command")
-    .option("--port <n>", "port on this machine; 0 takes a free one", wholeNumber(0, 65_535), 7_499)
+    .subcommand("ui", "serve the web UI locally, with this command's certificates and user")
+    .option("--port <n>", "local port; 0 picks a free one", wholeNumber(0, 65_535), 7_499)
     .examples("$ quorate ui --endpoints https://n1:7400 \\", "    --cacert ca.crt --cert me.crt --key me.key")
     .addHelpText(
       "after",
       `
-Runs until you press Ctrl-C. Meanwhile, everybody on this machine can use the
+Runs until you press Ctrl-C. Meanwhile, anyone on this machine can use the
 certificates and the user through that port.`,
     )
     .run(async (globals, { port }: { readonly port: number }) => {

@@ -34,10 +34,10 @@ function addSimpleCommand(
 
 export function registerAuth(program: QuorateCommand): void {
   const auth = program
-    .subcommand("auth", "whether callers must log in: enable, disable, status")
+    .subcommand("auth", "manage authentication: enable, disable, status")
     .examples("$ quorate user add root", "$ quorate auth enable", "$ quorate auth status --user root");
   auth
-    .subcommand("enable", "require a login from every caller; also gives the user root the role root")
+    .subcommand("enable", "enable authentication; also grants the root role to the root user")
     .examples("$ quorate auth enable")
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
@@ -55,28 +55,28 @@ export function registerAuth(program: QuorateCommand): void {
         });
         await print(globals, response, { done: "Authentication Enabled" });
         const warn = (what: string): unknown => process.stderr.write(`warning: ${what}\n`);
-        if (users.length === 1) warn("root is the only user, so every program needs its password now");
+        if (users.length === 1) warn("root is the only user, so every application now needs the root password");
         if (usersWithoutRole.length > 0)
-          warn(`without a role these users reach no key: ${usersWithoutRole.join(", ")}`);
+          warn(`these users have no role, so they cannot access any key: ${usersWithoutRole.join(", ")}`);
       });
     });
   addSimpleCommand(
     auth,
     "disable",
-    "everybody may do everything again",
+    "disable authentication: every client has full access",
     "authDisable",
     () => "Authentication Disabled",
   );
-  addSimpleCommand(auth, "status", "whether callers must log in", "authStatus");
+  addSimpleCommand(auth, "status", "show whether authentication is enabled", "authStatus");
 }
 
 export function registerUser(program: QuorateCommand): void {
   const user = program
-    .subcommand("user", "users: add, passwd, delete, list, get, grant-role, revoke-role")
+    .subcommand("user", "manage users: add, passwd, delete, list, get, grant-role, revoke-role")
     .examples("$ quorate user add ann", "$ quorate user grant-role ann app");
   const interactive = (): Option =>
     new Option("--interactive [boolean]", "with false, read the password from stdin").default("true");
-  const withoutPassword = new Option("--no-password", "the user logs in by certificate alone");
+  const withoutPassword = new Option("--no-password", "the user authenticates only by client certificate");
   // The parser would store `--no-password` as `password`, which clashes with the global `--password` flag.
   withoutPassword.attributeName = () => "hasPassword";
   user
@@ -97,7 +97,7 @@ export function registerUser(program: QuorateCommand): void {
       await requestAndPrint(globals, request, { done: `User ${name} created` });
     });
   user
-    .subcommand("passwd", "change a password; the user must log in again")
+    .subcommand("passwd", "change a password; the user must authenticate again")
     .argument("<user>", "name")
     .addOption(interactive())
     .examples("$ quorate user passwd ann")
@@ -106,11 +106,11 @@ export function registerUser(program: QuorateCommand): void {
       await requestAndPrint(globals, { kind: "userChangePassword", name, password }, { done: "Password updated" });
     });
   addSimpleCommand(user, "delete <user>", "delete a user", "userDelete", (name) => `User ${name} deleted`);
-  addSimpleCommand(user, "list", "the names of all users", "userList");
+  addSimpleCommand(user, "list", "list all users", "userList");
   user
-    .subcommand("get", "the roles of a user")
+    .subcommand("get", "show the roles of a user")
     .argument("<user>", "name")
-    .option("--detail", "show what each role permits")
+    .option("--detail", "show the permissions of each role")
     .examples("$ quorate user get ann --detail")
     .run(async (globals, name: string, { detail = false }: { readonly detail?: boolean }) => {
       await withClient(globals, async (client, call) => {
@@ -126,14 +126,14 @@ export function registerUser(program: QuorateCommand): void {
   addSimpleCommand(
     user,
     "grant-role <user> <role>",
-    "give a user a role",
+    "grant a role to a user",
     "userGrantRole",
     (name, role) => `Role ${role} is granted to user ${name}`,
   );
   addSimpleCommand(
     user,
     "revoke-role <user> <role>",
-    "take a role away",
+    "revoke a role from a user",
     "userRevokeRole",
     (name, role) => `Role ${role} is revoked from user ${name}`,
   );
@@ -141,7 +141,7 @@ export function registerUser(program: QuorateCommand): void {
 
 export function registerRole(program: QuorateCommand): void {
   const role = program
-    .subcommand("role", "roles: add, delete, list, get, grant-permission, revoke-permission")
+    .subcommand("role", "manage roles: add, delete, list, get, grant-permission, revoke-permission")
     .examples(
       "$ quorate role add app",
       "$ quorate role grant-permission app readwrite app/ --prefix",
@@ -151,22 +151,22 @@ export function registerRole(program: QuorateCommand): void {
   addSimpleCommand(
     role,
     "delete <role>",
-    "delete a role; its users lose it",
+    "delete a role; it is revoked from its users",
     "roleDelete",
     (name) => `Role ${name} deleted`,
   );
-  addSimpleCommand(role, "list", "the names of all roles", "roleList");
-  addSimpleCommand(role, "get <role>", "what a role permits", "roleGet");
+  addSimpleCommand(role, "list", "list all roles", "roleList");
+  addSimpleCommand(role, "get <role>", "show the permissions of a role", "roleGet");
 
   const withKeys = (command: QuorateCommand): QuorateCommand =>
     command
-      .argument("<key>", "key, or the first one of a range")
-      .argument("[range-end]", "the first key after the range")
+      .argument("<key>", "key, or start of the range")
+      .argument("[range-end]", "end of the range (exclusive)")
       .option("--prefix", "all keys with this prefix")
-      .option("--from-key", "all keys from this one on");
+      .option("--from-key", "all keys greater than or equal to this key");
   withKeys(
     role
-      .subcommand("grant-permission", "let the users of a role read or write keys")
+      .subcommand("grant-permission", "grant a role permission to read or write keys")
       .argument("<role>", "name")
       .argument("<type>", "read, write or readwrite"),
   )
@@ -182,10 +182,10 @@ export function registerRole(program: QuorateCommand): void {
       );
       const [, prefix] = /^(.*\/)\*?$/.exec(key) ?? [];
       if (prefix === undefined || permission.rangeEnd !== undefined) return;
-      const all = `for all keys that begin with ${prefix}, grant ${prefix} with --prefix`;
+      const all = `for all keys with the prefix ${prefix}, grant ${prefix} with --prefix`;
       process.stderr.write(`warning: this is only the key ${key}; ${all}\n`);
     });
-  withKeys(role.subcommand("revoke-permission", "take a permission back").argument("<role>", "name"))
+  withKeys(role.subcommand("revoke-permission", "revoke a permission from a role").argument("<role>", "name"))
     .examples("$ quorate role revoke-permission app app/ --prefix")
     .run(async (globals, name: string, key: string, end: string | undefined, flags: RangeFlags) => {
       const keys = selection(key, rangeSelection("role revoke-permission", end, flags));
@@ -209,7 +209,7 @@ interface AddFlags extends PasswordFlags {
 
 async function newPassword(name: string, { interactive }: PasswordFlags): Promise<string> {
   if (interactive === "false") return textOf(await readStdin("the password")).split(/\r?\n/, 1)[0]!;
-  const otherwise = "there is no terminal: give the password on stdin, with --interactive=false";
+  const otherwise = "there is no terminal: pass the password on stdin, with --interactive=false";
   const password = await promptHidden(`Password of ${name}: `, otherwise);
   const again = await promptHidden(`Type password of ${name} again for confirmation: `, otherwise);
   if (password !== again) fail("badArguments", "given passwords are different");

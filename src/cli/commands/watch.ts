@@ -5,11 +5,11 @@ import type { QuorateCommand } from "../globals.ts";
 
 export function registerWatch(program: QuorateCommand): void {
   const command = program
-    .subcommand("watch", "print each change of a key or a range of keys, or run a command for it")
+    .subcommand("watch", "watch a key or a range of keys: print each event, or run a command for it")
     .usage("[options] [key] [range_end] [-- command args...]")
-    .argument("[words...]", "key, first key after the range, and after -- the command");
+    .argument("[words...]", "the key, the end of the range (exclusive), and after -- the command");
   addWatchFlags(command)
-    .option("-i, --interactive", "read watches from stdin, one a line: watch [flags] key [range_end] [-- command]")
+    .option("-i, --interactive", "read watches from stdin, one per line: watch [flags] key [range_end] [-- command]")
     .examples(
       "$ quorate watch greeting",
       "$ quorate watch jobs/ --prefix --rev 1 --prev-kv",

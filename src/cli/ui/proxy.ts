@@ -52,7 +52,7 @@ export async function serveUi(options: UiProxyOptions): Promise<Listener> {
   const user = login?.username;
   const uiEndpoint = new UiEndpoint(here, { ui: "edit", listenClientUrl: url, loadUi: loadUi, isEtcd, user });
   const onRequest = (exchange: HttpExchange): void => {
-    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "the page is at /ui/\n"));
+    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "the web UI is at /ui/\n"));
   };
   if (isEtcd) {
     const host = await EtcdUiBackend.open({ endpoints, tls, dialTimeoutMs, login });
@@ -81,7 +81,7 @@ export async function serveUi(options: UiProxyOptions): Promise<Listener> {
     const early: Uint8Array[] = [];
     let isClosed = false;
     browser.onFrame = (frame) => {
-      if (early.push(frame) > MAX_EARLY_FRAMES) browser.close("too many frames before the member answered");
+      if (early.push(frame) > MAX_EARLY_FRAMES) browser.close("too many frames before the member responded");
     };
     browser.onClose = () => {
       isClosed = true;
@@ -90,7 +90,7 @@ export async function serveUi(options: UiProxyOptions): Promise<Listener> {
       const token = await tokenOf?.();
       const member = await dial();
       if (isClosed) {
-        member.close("the page is gone");
+        member.close("the browser disconnected");
         return;
       }
       member.onFrame = (hello) => {

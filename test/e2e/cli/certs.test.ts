@@ -22,7 +22,7 @@ test("certs init makes what each machine needs, and renews it without changing t
   const wrong = await quorate(["certs", "init", dir, "--hosts", "https://n1"]);
   expect(wrong).toMatchObject({ code: 128, stderr: expect.stringContaining('"https://n1"') });
   const both = await quorate(["server", "--auto-tls", "--cert-file", join(dir, "n1.example.org/member.crt")]);
-  expect(both).toMatchObject({ code: 128, stderr: expect.stringContaining("exclude each other") });
+  expect(both).toMatchObject({ code: 128, stderr: expect.stringContaining("are mutually exclusive") });
 });
 
 test("cluster --tls is encrypted, also when it starts again without the flag; commands need its certificates", async () => {
@@ -31,7 +31,7 @@ test("cluster --tls is encrypted, also when it starts again without the flag; co
   const flags = ["--cacert", `${client}/ca.crt`, "--cert", `${client}/client.crt`, "--key", `${client}/client.key`];
   const { launcher, endpoints } = await startCluster(dir, "--nodes", "1", "--tls");
   expect(endpoints).toMatch(/^wss:/);
-  await launcher.until(({ stderr }) => stderr.includes(`clients need ${flags.join(" ")}`));
+  await launcher.until(({ stderr }) => stderr.includes(`clients need these flags: ${flags.join(" ")}`));
   const at = ["--endpoints", endpoints.replace("wss://", "")];
   expect(await quorate(["put", "a", "1", ...at, ...flags])).toEqual({ code: 0, stdout: "OK\n", stderr: "" });
   const refused = await quorate(["get", "a", ...at, "--cacert", `${client}/ca.crt`]);

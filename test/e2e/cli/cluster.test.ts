@@ -175,7 +175,7 @@ test("a member that dies is reported, and with --restart started again", async (
   const leader = ready.members.find((member) => member.name === ready.leader)!;
   expect(await quorate(["put", "k", "v", "--endpoints", endpoints])).toMatchObject({ code: 0 });
   process.kill(leader.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes(`${leader.name} (pid ${leader.pid}) ended: killed by SIGKILL`));
+  await launcher.until(({ stderr }) => stderr.includes(`${leader.name} (pid ${leader.pid}) exited: killed by SIGKILL`));
   const up = new RegExp(`${leader.name} is up \\(pid (\\d+)\\)`, "g");
   await launcher.until(({ stderr }) => [...stderr.matchAll(up)].length === 2);
   expect(await quorate(["get", "k", "--endpoints", endpoints])).toMatchObject({ code: 0, stdout: "k\nv\n" });
@@ -197,22 +197,28 @@ test("whoever kills a member reads whether writes still work, and `status` shows
 
   const [first, second] = ready.members;
   process.kill(first!.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("writes still work: 2 of 3 members run\n"));
-  expect(await quorate(at)).toMatchObject({ code: 1, stdout: expect.stringMatching(/^n1 .* no answer$/m), stderr: "" });
+  await launcher.until(({ stderr }) => stderr.includes("writes still work: 2 of 3 members are running\n"));
+  expect(await quorate(at)).toMatchObject({
+    code: 1,
+    stdout: expect.stringMatching(/^n1 .* unreachable$/m),
+    stderr: "",
+  });
   process.kill(second!.pid, "SIGKILL");
   await launcher.until(({ stderr }) => stderr.includes("Nobody can write until n1 or n2 runs"));
   const alone = await quorate(at);
   expect(alone).toMatchObject({ code: 1, stderr: expect.stringContaining("Nobody can write until n1 or n2 runs") });
-  expect(alone.stdout).toMatch(/^n3 .* (sees no leader|leader|follower)$/m);
+  expect(alone.stdout).toMatch(/^n3 .* (no leader|leader|follower)$/m);
 });
 
 test("when enough members are back, the launcher says that writes work again", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("nobody can write now: 1 of 3 members runs\n"));
-  const [, again] = /start it again with: (.*)\n/.exec(launcher.stderr)!;
+  await launcher.until(({ stderr }) =>
+    stderr.includes("quorum lost, writes are unavailable: 1 of 3 members is running\n"),
+  );
+  const [, again] = /restart it with: (.*)\n/.exec(launcher.stderr)!;
   start(again!.split("quorate ")[1]!.split(" "));
-  await launcher.until(({ stderr }) => stderr.includes("writes work again: 2 of 3 members run\n"));
+  await launcher.until(({ stderr }) => stderr.includes("writes work again: 2 of 3 members are running\n"));
 });
 
 test("the commands that the launcher prints work in any folder, also with npx", async () => {
@@ -228,7 +234,9 @@ test("the commands that the launcher prints work in any folder, also with npx", 
 test("whoever kills two of three members at once reads that nobody can write", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("nobody can write now: 1 of 3 members runs\n"));
+  await launcher.until(({ stderr }) =>
+    stderr.includes("quorum lost, writes are unavailable: 1 of 3 members is running\n"),
+  );
   expect(launcher.stderr).not.toContain("writes still work");
 });
 
@@ -247,7 +255,7 @@ test("--nodes 1 is a complete cluster, and the human ready line names leader and
   );
   await launcher.until(({ stderr }) => stderr.includes("put greeting hello --endpoints"));
   // The command that it tells to type next works as it stands.
-  const [, words] = /now type in a second terminal: .*quorate (.*)\n/.exec(launcher.stderr)!;
+  const [, words] = /try this in a second terminal: .*quorate (.*)\n/.exec(launcher.stderr)!;
   expect(await quorate(words!.split(" "))).toMatchObject({ code: 0, stdout: "OK\n" });
 });
 

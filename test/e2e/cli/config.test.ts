@@ -78,7 +78,7 @@ describe("a bad field is named", () => {
     [
       "a member without a name",
       { members: [{ ...n1, name: undefined }] },
-      'c.json: field "members[0].name" must be text',
+      'c.json: field "members[0].name" must be a string',
     ],
     [
       "a missing URL",
@@ -115,7 +115,7 @@ describe("a bad field is named", () => {
     [
       "a fraction",
       { members: [n1], heartbeatIntervalMs: 1.5 },
-      'c.json: field "heartbeatIntervalMs" must be a whole number',
+      'c.json: field "heartbeatIntervalMs" must be an integer',
     ],
     [
       "a number as text",
@@ -136,7 +136,7 @@ describe("a bad field is named", () => {
     [
       "a retention that is a list",
       { members: [n1], autoCompactionRetention: [] },
-      'c.json: field "autoCompactionRetention" must be a number or text',
+      'c.json: field "autoCompactionRetention" must be a number or a string',
     ],
     ["an unknown level", { members: [n1], logLevel: "loud" }, 'c.json: field "logLevel" must be one of debug'],
     [

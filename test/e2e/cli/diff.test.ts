@@ -32,7 +32,7 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
   }
   expect(await diff("--prefix", "key/")).toEqual({
     ...{ code: 0, stderr: "" },
-    stdout: "--from: 1500 keys, 0 on leases; --to: 1500 keys, 0 on leases\nno difference\n",
+    stdout: "--from: 1500 keys, 0 with leases; --to: 1500 keys, 0 with leases\nno difference\n",
   });
 
   const { id: lease } = await from.lease.grant(60);
@@ -42,8 +42,8 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
   expect(await diff()).toEqual({
     ...{ code: 1, stderr: "" },
     stdout:
-      "! key/1000\n- key/7\n~ key/999\n+ other\n--from: 1500 keys, 1 on leases; --to: 1500 keys, 0 on leases\n" +
-      "4 different: 1 missing, 1 extra, 1 with another value, 1 with a lease in one of them only\n",
+      "! key/1000\n- key/7\n~ key/999\n+ other\n--from: 1500 keys, 1 with leases; --to: 1500 keys, 0 with leases\n" +
+      "4 different: 1 missing, 1 extra, 1 with different values, 1 with a lease in only one cluster\n",
   });
   const { code, stdout } = await diff("--json", "--prefix", "key/7");
   expect([code, JSON.parse(stdout)]).toEqual([

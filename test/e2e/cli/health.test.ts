@@ -45,7 +45,7 @@ describe("quorate top", () => {
     expect([code, stderr]).toEqual([0, ""]);
     for (const name of ["n1", "n2", "n3"]) expect(stdout).toMatch(new RegExp(`\\| +${name} \\|`));
     expect(stdout.match(/ leader \|/g)).toHaveLength(2);
-    expect(stdout.match(/^all is well$/gm)).toHaveLength(2);
+    expect(stdout.match(/^no health issues$/gm)).toHaveLength(2);
   });
 });
 
@@ -53,7 +53,7 @@ describe("quorate doctor", () => {
   test("finds nothing on a healthy cluster, and names each trouble with a command", async () => {
     const { code, stdout, stderr } = await quorate(["doctor"], { env });
     expect([code, stderr]).toEqual([0, ""]);
-    expect(stdout).toMatch(/^all is well: 3 members, n\d leads, revision 5\n$/);
+    expect(stdout).toMatch(/^no health issues: 3 members, leader n\d, revision 5\n$/);
 
     const [gone] = nodes.splice(2, 1);
     await gone!.close();

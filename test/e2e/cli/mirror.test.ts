@@ -47,7 +47,7 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
 
   const running = start(["mirror", ...ways, "--replace"]);
   await running.until(({ stdout }) => stdout.includes("\n"));
-  expect(running.stdout).toBe("copied 500 keys. Now copying each change, until Ctrl-C\n");
+  expect(running.stdout).toBe("copied 500 keys. Now replicating each change, until Ctrl-C\n");
   await from.put("key/7", "new");
   await from.delete("key/8");
   await from.put("key/9", "9", { lease });
@@ -56,7 +56,7 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   await from.put("end", "1");
   await watch.next();
   expect((await quorate(["diff", ...ways])).stdout).toMatch(
-    /^! key\/9\n! lock\/a\n--from: 501 keys, 2 on leases; --to: 499 keys/,
+    /^! key\/9\n! lock\/a\n--from: 501 keys, 2 with leases; --to: 499 keys/,
   );
   await from.lease.revoke(lease);
   expect(await quorate(["diff", ...ways])).toMatchObject({

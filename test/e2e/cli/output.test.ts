@@ -497,7 +497,7 @@ describe("doctor", () => {
     const now = { isLeader: 0, revision: 7 } as Stats;
     const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberStats);
     const text = formatHealthIssues([], members, { format: "simple", hex: false });
-    expect(text).toBe("all is well: 2 members, which elect a leader now, revision 7\n");
+    expect(text).toBe("no health issues: 2 members, leader election in progress, revision 7\n");
   });
 
   test("top shows a dash, not 0, for what is not measured yet", () => {

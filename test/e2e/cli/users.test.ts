@@ -30,10 +30,10 @@ test("users, roles and permissions, from an open store to a closed one and back"
   expect(await run("user grant-role ann app")).toBe("Role app is granted to user ann\n");
   expect(await run("user get ann")).toBe("User: ann\nRoles: app\n");
   expect(await run("auth enable")).toBe(
-    "Authentication Enabled\nwarning: without a role these users reach no key: ben\n",
+    "Authentication Enabled\nwarning: these users have no role, so they cannot access any key: ben\n",
   );
 
-  expect(await run("get app/1")).toMatch(/this cluster has users: give `--user NAME`, or set QUORATE_USER\nexit 1$/);
+  expect(await run("get app/1")).toMatch(/authentication is enabled: pass `--user NAME`, or set QUORATE_USER\nexit 1$/);
   expect(await run("auth status")).toBe("Authentication Status: true\nAuthRevision: 11\n");
   expect(await run("put app/1 x --user ann:pass word".replace("pass word", "wrong"))).toMatch(/authentication failed/);
   expect(await run("user passwd ann --interactive=false --user root:secret", "new\n")).toBe("Password updated\n");

@@ -63,7 +63,7 @@ rm "$log"
 # `script` gives Wine a terminal, which becomes the console of the cluster. The character 3 is Ctrl-C.
 if { shows "quorate is ready" && printf '\003' && shows "stopped"; } |
   timeout 300 script --quiet --flush --return --command "stty cols 200 rows 50; wine node scripts/start.mjs --base-port 0" "$log" >/dev/null &&
-  ! grep -qE "ended:|killed" "$log"; then
+  ! grep -qE "exited:|killed" "$log"; then
   echo "ok: Ctrl-C stops the cluster"
 else
   cat "$log"
