@@ -67,10 +67,10 @@ export async function autoTlsCertificates(
   use: { readonly clients: boolean; readonly members: boolean },
 ): Promise<MemberTls> {
   const dir = `${dataDir}-certs`;
-  const folder = "localhost";
+  const directory = "localhost";
   const hosts = urls.map((url) => parseAddress(url).host).filter((host) => !isUnspecified(host));
-  await makeCertificates(dir, [[folder, ...hosts]], CA_DAYS);
-  const [certFile, keyFile] = ["crt", "key"].map((end) => join(dir, folder, `member.${end}`));
+  await makeCertificates(dir, [[directory, ...hosts]], CA_DAYS);
+  const [certFile, keyFile] = ["crt", "key"].map((end) => join(dir, directory, `member.${end}`));
   return {
     ...(use.clients ? { certFile, keyFile } : {}),
     // Each member has its own CA, so its peers cannot verify its certificate.

@@ -34,7 +34,7 @@ export function fail(exit: Exit, message: string): never {
 
 /** Exits without an error message, because the command has already printed its output. */
 export class SilentExit extends Error {
-  override readonly name = "Ended";
+  override readonly name = "SilentExit";
   readonly exitCode: number;
 
   constructor(exitCode: number) {

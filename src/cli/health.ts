@@ -15,18 +15,18 @@ const CLEAR = "\u001b[H\u001b[J";
 export async function runDoctor(globals: Globals): Promise<void> {
   const members = await bestView(globals);
   const queriedHosts = globals.endpoints.map((endpoint) => parseAddress(endpointUrl(endpoint)).host);
-  const found = healthIssues(members, queriedHosts);
-  const { formatHealthIssues: formatFindings } = await import("./output.ts");
-  process.stdout.write(formatFindings(found, members, globals));
-  if (found.length > 0) throw new SilentExit(EXIT.error);
+  const issues = healthIssues(members, queriedHosts);
+  const { formatHealthIssues } = await import("./output.ts");
+  process.stdout.write(formatHealthIssues(issues, members, globals));
+  if (issues.length > 0) throw new SilentExit(EXIT.error);
 }
 
 /** The health issues, with commands that the user can run as shown. */
 function healthIssues(members: readonly MemberStats[], queriedHosts?: readonly string[]): readonly HealthIssue[] {
-  return checkHealth(members, queriedHosts).map((found) => ({
-    ...found,
-    action: withRunnableCommands(found.action),
-    command: found.on === undefined ? withRunnableCommands(found.command) : found.command,
+  return checkHealth(members, queriedHosts).map((issue) => ({
+    ...issue,
+    action: withRunnableCommands(issue.action),
+    command: issue.on === undefined ? withRunnableCommands(issue.command) : issue.command,
   }));
 }
 

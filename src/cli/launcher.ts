@@ -420,7 +420,7 @@ class Launcher {
       if (child === undefined) continue;
       const others = this.#slots.slice(i + 1).some((later) => later.child !== undefined && later.up !== undefined);
       const gone = new Promise<void>((resolve) => child.once("close", () => resolve()));
-      const order: StopMember = { command: "stop", handOver: others };
+      const order: StopMember = { command: "stop", transferLeadership: others };
       if (child.connected) child.send(order, () => {});
       else child.kill("SIGTERM");
       const limit = setTimeout(() => {
@@ -518,7 +518,7 @@ class Launcher {
       }
       const { left, voters } = votersWithout(members, lost);
       return {
-        hasMajority: left > voters / 2,
+        hasQuorum: left > voters / 2,
         text: `${left} of ${voters} members ${left === 1 ? "is" : "are"} running`,
       };
     };
@@ -526,7 +526,7 @@ class Launcher {
     if (signal.aborted) return;
     const wasStuck = this.#isQuorumLost;
     // Report a lost quorum now. The request below allows for an election, so it takes seconds to fail.
-    if (!now.hasMajority && !wasStuck) {
+    if (!now.hasQuorum && !wasStuck) {
       this.#isQuorumLost = true;
       log(`quorum lost, writes are unavailable: ${now.text}`);
     }
@@ -534,7 +534,7 @@ class Launcher {
       () => undefined,
       (reason: unknown) => reason,
     );
-    const { hasMajority: hasQuorum, text } = await count();
+    const { hasQuorum, text } = await count();
     if (signal.aborted) return;
     if (error !== undefined) {
       this.#isQuorumLost = true;
@@ -592,11 +592,11 @@ class Launcher {
 const LOCAL_HOST = "localhost";
 
 function certificatesIn(dir: string): MemberTls {
-  const folder = join(dir, "certs", LOCAL_HOST);
+  const directory = join(dir, "certs", LOCAL_HOST);
   return {
-    certFile: join(folder, "member.crt"),
-    keyFile: join(folder, "member.key"),
-    trustedCaFile: join(folder, "ca.crt"),
+    certFile: join(directory, "member.crt"),
+    keyFile: join(directory, "member.key"),
+    trustedCaFile: join(directory, "ca.crt"),
   };
 }
 

@@ -30,10 +30,8 @@ export interface MemberUp extends MemberDetails {
 /** The lines of `server --json`: "waiting" while there is no quorum, then "ready". */
 type MemberEvent = StartProgress & MemberDetails;
 
-/** A waiting member needs a quorum of the members in `majorityOf`. */
-type StartProgress =
-  | { readonly event: "ready" }
-  | { readonly event: "waiting"; readonly majorityOf: readonly string[] };
+/** A waiting member needs a quorum of the members in `quorumOf`. */
+type StartProgress = { readonly event: "ready" } | { readonly event: "waiting"; readonly quorumOf: readonly string[] };
 
 export interface MemberFailed {
   readonly event: "failed";
@@ -50,7 +48,7 @@ export interface MemberFailed {
  */
 export interface StopMember {
   readonly command: "stop";
-  readonly handOver: boolean;
+  readonly transferLeadership: boolean;
 }
 
 export interface MemberRun {
@@ -66,7 +64,7 @@ export interface MemberRun {
 const ORPHAN_CLOSE_MS = 5_000;
 const LEARNER_POLL_MS = 200;
 
-type Stop = { readonly handOver: boolean; readonly orphan?: boolean };
+type Stop = { readonly transferLeadership: boolean; readonly orphan?: boolean };
 
 /** Returns when the member was stopped and has closed. Throws if it fails. */
 export async function runMember(run: MemberRun): Promise<void> {
@@ -168,7 +166,7 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     return;
   }
   if (end.how.orphan === true) setTimeout(() => process.exit(1), ORPHAN_CLOSE_MS).unref();
-  await node.close({ transferLeadership: end.how.handOver });
+  await node.close({ transferLeadership: end.how.transferLeadership });
 }
 
 /**
@@ -187,7 +185,7 @@ function printJsonEvent(event: MemberEvent): void {
 
 function printTextEvent(event: MemberEvent): void {
   const { name, clientUrl, peerUrl } = event;
-  const what = event.event === "ready" ? "ready" : `is waiting for a quorum of ${event.majorityOf.join(", ")}`;
+  const what = event.event === "ready" ? "ready" : `is waiting for a quorum of ${event.quorumOf.join(", ")}`;
   const peers = peerUrl === "" ? "" : `, peers ${peerUrl}`;
   process.stderr.write(`${name} ${what}: clients ${clientUrl}${peers}\n`);
 }
@@ -197,7 +195,7 @@ async function reportProgress(node: Node, report: (event: StartProgress) => void
   if (node.leader === undefined) {
     const names = node.members.map(({ name, peerUrls }) => name || peerUrls.join()).sort();
     // A single member elects itself at once.
-    if (names.length > 1) report({ event: "waiting", majorityOf: names });
+    if (names.length > 1) report({ event: "waiting", quorumOf: names });
     if (!(await waitForQuorum(node))) return;
   }
   report({ event: "ready" });
@@ -225,18 +223,18 @@ function listenForStop(launched: boolean, stop: (how: Stop) => void): void {
     // Ctrl-C and a closed terminal signal the whole process group. The launcher decides when its members stop.
     process.on("SIGINT", () => {});
     process.on("SIGHUP", () => {});
-    process.on("SIGTERM", () => stop({ handOver: true }));
+    process.on("SIGTERM", () => stop({ transferLeadership: true }));
     process.on("message", (message) => {
-      const { command, handOver } = message as StopMember;
-      if (command === "stop") stop({ handOver });
+      const { command, transferLeadership } = message as StopMember;
+      if (command === "stop") stop({ transferLeadership });
     });
-    const orphaned = () => stop({ handOver: false, orphan: true });
+    const orphaned = () => stop({ transferLeadership: false, orphan: true });
     process.on("disconnect", orphaned);
     if (!process.connected) orphaned();
     return;
   }
   handleStopSignals(
-    () => stop({ handOver: true }),
+    () => stop({ transferLeadership: true }),
     (exitCode) => process.exit(exitCode),
   );
 }

@@ -265,22 +265,22 @@ const STATUS_HEAD = [
   ...["downgrade target version", "downgrade enabled"],
 ];
 
-function statusRow({ endpoint, response: answer }: EndpointResponse<StatusResponse>): Row {
+function statusRow({ endpoint, response }: EndpointResponse<StatusResponse>): Row {
   return [
     endpoint,
-    formatId(answer.header.memberId),
-    answer.version,
+    formatId(response.header.memberId),
+    response.version,
     "", // Quorate has no separate storage version.
-    humanBytes(answer.dbSize),
-    humanBytes(answer.dbSizeInUse),
-    `${100 - Math.floor((answer.dbSizeInUse * 100) / Math.max(1, answer.dbSize))}%`,
-    humanBytes(answer.dbSizeQuota),
-    answer.leader === answer.header.memberId,
-    answer.isLearner,
-    answer.raftTerm,
-    answer.raftIndex,
-    answer.raftAppliedIndex,
-    answer.errors.join(", "),
+    humanBytes(response.dbSize),
+    humanBytes(response.dbSizeInUse),
+    `${100 - Math.floor((response.dbSizeInUse * 100) / Math.max(1, response.dbSize))}%`,
+    humanBytes(response.dbSizeQuota),
+    response.leader === response.header.memberId,
+    response.isLearner,
+    response.raftTerm,
+    response.raftIndex,
+    response.raftAppliedIndex,
+    response.errors.join(", "),
     "",
     "false",
   ];
@@ -290,9 +290,9 @@ export function formatStatuses(rows: readonly EndpointResponse<StatusResponse>[]
   return formatted(options, {
     table: () => [STATUS_HEAD, ...rows.map(statusRow)],
     json: () =>
-      rows.map(({ endpoint, response: answer }) => ({
+      rows.map(({ endpoint, response }) => ({
         Endpoint: endpoint,
-        Status: { ...responseJson({ header: answer.header, result: answer }), downgradeInfo: {} },
+        Status: { ...responseJson({ header: response.header, result: response }), downgradeInfo: {} },
       })),
   });
 }
@@ -301,12 +301,12 @@ export function formatHashes(rows: readonly EndpointResponse<HashKvResponse>[], 
   return formatted(options, {
     table: () => [
       ["endpoint", "hash", "hash_revision"],
-      ...rows.map(({ endpoint, response: answer }) => [endpoint, answer.hash, answer.hashRevision]),
+      ...rows.map(({ endpoint, response }) => [endpoint, response.hash, response.hashRevision]),
     ],
     json: () =>
-      rows.map(({ endpoint, response: answer }) => ({
+      rows.map(({ endpoint, response }) => ({
         Endpoint: endpoint,
-        HashKV: responseJson({ header: answer.header, result: answer }),
+        HashKV: responseJson({ header: response.header, result: response }),
       })),
   });
 }
@@ -335,12 +335,12 @@ export function formatHealthIssues(
     simple: () => (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)),
     json: () => ({
       healthy: found.length === 0,
-      findings: found.map(({ id, severity, member, text, action, command, on }) => ({
+      issues: found.map(({ id, severity, member, text, action, command, on }) => ({
         ...{ id, severity, member, text, action, command, on },
       })),
     }),
     table: () => [
-      ["severity", "member", "finding", "command", "on"],
+      ["severity", "member", "issue", "command", "on"],
       ...found.map(({ severity, member = "", text, command, on = "" }) => [severity, member, text, command, on]),
     ],
   });
@@ -350,9 +350,9 @@ export function formatHealthIssues(
 function healthIssueLines(found: readonly HealthIssue[]): string {
   return [...new Set(found.map(({ id }) => id))]
     .map((id) => {
-      const same = found.filter((finding) => finding.id === id);
+      const same = found.filter((issue) => issue.id === id);
       const commands = [...new Set(same.map(({ command }) => command))].map((command) => {
-        const on = same.flatMap((finding) => (finding.command === command ? (finding.on ?? []) : []));
+        const on = same.flatMap((issue) => (issue.command === command ? (issue.on ?? []) : []));
         return `  ${on.length === 0 ? "" : `on ${on.join(", ")}: `}${command}\n`;
       });
       const texts = same.map(({ severity, text }) => `${severity}: ${text}\n`);

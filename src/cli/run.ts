@@ -70,7 +70,7 @@ async function run(args: readonly string[]): Promise<number> {
     const code = exitCodeOf(error);
     const runsMembers = ["cluster", "server"].includes(program?.args[0] ?? "");
     const reason = runsMembers ? memberReasonOf(error) : reasonOf(error);
-    if (!(isError(error) && error.name === "Ended")) process.stderr.write(`Error: ${reason}\n`);
+    if (!(isError(error) && error.name === "SilentExit")) process.stderr.write(`Error: ${reason}\n`);
     return code;
   }
 }

@@ -31,12 +31,12 @@ export function Changes() {
   const [prefix, setPrefix] = useQueryParam("find");
   const [at, setAt] = useQueryParam("at");
   const { revisions, error } = useRevisions();
-  const { moments = [], isStale: isOld = false } = revisions ?? {};
+  const { samples = [], isStale = false } = revisions ?? {};
   const first = Number(at) || undefined;
   return (
     <>
-      <h1 class="unseen">Changes</h1>
-      <div class="tools">
+      <h1 class="visually-hidden">Changes</h1>
+      <div class="toolbar">
         <input
           class="mono"
           placeholder="Key prefix …"
@@ -44,7 +44,7 @@ export function Changes() {
           defaultValue={prefix}
           onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
         />
-        <TimeField key={at === ""} text="since" moments={moments} choose={(to) => setAt(String(to + 1))} />
+        <TimeField key={at === ""} text="since" samples={samples} choose={(to) => setAt(String(to + 1))} />
         {first !== undefined && (
           <button type="button" onClick={() => setAt("")}>
             Back to now
@@ -52,11 +52,11 @@ export function Changes() {
         )}
       </div>
       <ErrorBanner error={error} />
-      {isOld && <StaleBanner />}
+      {isStale && <StaleBanner />}
       {first === undefined ? (
-        <LiveChanges key={prefix} prefix={prefix} moments={moments} />
+        <LiveChanges key={prefix} prefix={prefix} samples={samples} />
       ) : (
-        <PastChanges prefix={prefix} first={first} moments={moments} go={(to) => setAt(String(to))} />
+        <PastChanges prefix={prefix} first={first} samples={samples} go={(to) => setAt(String(to))} />
       )}
     </>
   );
@@ -76,14 +76,14 @@ async function read(client: Client, prefix: string, startRevision: number, signa
   return events;
 }
 
-interface EarlierProps {
+interface PastChangesProps {
   readonly prefix: string;
   readonly first: number;
-  readonly moments: readonly RevisionSample[];
+  readonly samples: readonly RevisionSample[];
   readonly go: (to: number) => void;
 }
 
-function PastChanges({ prefix, first, moments, go }: EarlierProps) {
+function PastChanges({ prefix, first, samples, go }: PastChangesProps) {
   const load = (client: Client, signal: AbortSignal) => read(client, prefix, first, signal, MAX_ROWS);
   const { response, error } = useQuery(load, Infinity, prefix, first);
   const events = response ?? [];
@@ -93,12 +93,12 @@ function PastChanges({ prefix, first, moments, go }: EarlierProps) {
   return (
     <>
       <p>
-        <b>Changes since {timeOf(moments, first)}</b>, from revision {formatCount(first)}, oldest first.
+        <b>Changes since {timeOf(samples, first)}</b>, from revision {formatCount(first)}, oldest first.
       </p>
       <ErrorBanner error={error} />
-      <Rows rows={events.slice(0, MAX_ROWS)} moments={moments} />
-      {response?.length === 0 && <p class="soft empty">No changes since then.</p>}
-      {left > 0 && <p class="soft">The last revision also changed {pluralize(left, "more key")}.</p>}
+      <Rows rows={events.slice(0, MAX_ROWS)} samples={samples} />
+      {response?.length === 0 && <p class="muted empty">No changes since then.</p>}
+      {left > 0 && <p class="muted">The last revision also changed {pluralize(left, "more key")}.</p>}
       {last !== undefined && events.at(-1)!.kv.modRevision > last && (
         <button type="button" onClick={() => go(last + 1)}>
           Show later changes
@@ -108,7 +108,7 @@ function PastChanges({ prefix, first, moments, go }: EarlierProps) {
   );
 }
 
-function LiveChanges({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments">) {
+function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "samples">) {
   const { client, isEtcd, disconnectedAt } = useSession();
   const [rows, setRows] = useState<readonly ChangeRow[]>([]);
   const [dropped, setDropped] = useState(0);
@@ -195,30 +195,30 @@ function LiveChanges({ prefix, moments }: Pick<EarlierProps, "prefix" | "moments
         <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
           {isPaused ? "Resume" : "Pause"}
         </button>{" "}
-        <span class="soft">
+        <span class="muted">
           {isPaused ? "paused" : isOpen ? "live" : "connecting …"}
           {dropped > 0 && `, ${pluralize(dropped, "change")} skipped (too fast to show)`}
         </span>{" "}
         {isOpen && (
-          <span class="soft">
+          <span class="muted">
             ({pluralize(count, "change")} since {since})
           </span>
         )}
       </p>
       <ErrorBanner error={error} />
-      <Rows rows={rows} moments={moments} />
-      {rows.length === MAX_ROWS && <p class="soft">This view keeps the last {MAX_ROWS} changes.</p>}
+      <Rows rows={rows} samples={samples} />
+      {rows.length === MAX_ROWS && <p class="muted">This view keeps the last {MAX_ROWS} changes.</p>}
       {rows.length === 0 && isOpen && (
-        <p class="soft empty">Changes appear here as they happen. To see older ones, choose a time.</p>
+        <p class="muted empty">Changes appear here as they happen. To see older ones, choose a time.</p>
       )}
     </>
   );
 }
 
-function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly moments: readonly RevisionSample[] }) {
+function Rows({ rows, samples }: { readonly rows: readonly ChangeRow[]; readonly samples: readonly RevisionSample[] }) {
   const { isMasked } = useSession();
   return (
-    <table class="sheet rows feed">
+    <table class="card rows feed">
       <thead>
         <tr>
           <th>time</th>
@@ -230,7 +230,7 @@ function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly
       <tbody>
         {rows.map(({ time, type, kv, expired }) => (
           <tr key={`${kv.modRevision} ${toAddress(kv.key)}`}>
-            <td class="soft">{time ?? timeOf(moments, kv.modRevision)}</td>
+            <td class="muted">{time ?? timeOf(samples, kv.modRevision)}</td>
             <td>
               <span class={`chip ${type}`}>
                 {type === "put" ? (kv.version === 1 ? "created" : "put") : expired ? "lease expired" : "deleted"}
@@ -242,7 +242,7 @@ function Rows({ rows, moments }: { readonly rows: readonly ChangeRow[]; readonly
               </a>
             </td>
             <td class="wide mono">
-              <span class="clip">
+              <span class="truncate">
                 {type === "delete" ? "" : isMasked ? "••••••••" : truncate(displayValue(kv.key, kv.value).text)}
               </span>
             </td>

@@ -38,14 +38,14 @@ export function Cluster() {
     );
   const members = response.at(-1)!;
   const leader = members.find(({ now }) => now?.isLeader === 1);
-  const found = checkHealth(members);
-  const worst = found[0];
-  const isOld = error !== undefined || disconnectedAt !== undefined;
+  const issues = checkHealth(members);
+  const worst = issues[0];
+  const isStale = error !== undefined || disconnectedAt !== undefined;
   const newestAt = Math.max(...members.map(({ now }) => now?.time ?? 0));
   return (
-    <div class={isOld ? "old" : undefined}>
+    <div class={isStale ? "stale" : undefined}>
       <h1>
-        {isOld ? (
+        {isStale ? (
           `No response since ${timeOfDay(newestAt)}. These metrics are stale.`
         ) : (
           <>
@@ -54,15 +54,15 @@ export function Cluster() {
           </>
         )}
       </h1>
-      {leader !== undefined && <p class="soft lead">{faultToleranceText(members, leader)}</p>}
+      {leader !== undefined && <p class="muted subtitle">{faultToleranceText(members, leader)}</p>}
       <ErrorBanner error={error} />
-      {found.length > 0 && <HealthIssues found={found} />}
-      <div class="head">
-        <h2>Members</h2> <span class="soft">Each bar shows a member's replication lag, in log entries.</span>
+      {issues.length > 0 && <HealthIssues issues={issues} />}
+      <div class="section-header">
+        <h2>Members</h2> <span class="muted">Each bar shows a member's replication lag, in log entries.</span>
       </div>
       <Members members={members} leader={leader} />
       {isEtcd ? (
-        <p class="soft">
+        <p class="muted">
           This is an etcd cluster. It keeps no history of its metrics. Its /metrics endpoint has the other metrics.
         </p>
       ) : (
@@ -99,10 +99,10 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
   const members = withLatestSamples(response.members, responses, SPANS[span]);
   return (
     <>
-      <div class="head">
+      <div class="section-header">
         <h2>Last {span === "1 hour" ? "hour" : "15 minutes"}</h2>{" "}
-        <span class="soft">Each member keeps one hour of metrics.</span>
-        <div class="choice" role="group" aria-label="Time range">
+        <span class="muted">Each member keeps one hour of metrics.</span>
+        <div class="toggle-group" role="group" aria-label="Time range">
           {(Object.keys(SPANS) as (keyof typeof SPANS)[]).map((each) => (
             <button key={each} type="button" aria-pressed={each === span} onClick={() => setSpan(each)}>
               {each}
@@ -110,7 +110,7 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
           ))}
         </div>
       </div>
-      <div class="sheet plots">
+      <div class="card plots">
         <Plot
           title="Writes per second"
           members={members}
@@ -141,10 +141,10 @@ const milliseconds = (ms: number): string => (ms === 0 ? NO_VALUE : `${ms < 10 ?
 
 function faultToleranceText(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
-  const spare = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
+  const tolerated = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
   const next =
-    spare > 0
-      ? `The cluster tolerates ${pluralize(spare, "member failure")}.`
+    tolerated > 0
+      ? `The cluster tolerates ${pluralize(tolerated, "member failure")}.`
       : "If one more member fails, the cluster loses quorum.";
   return `${nameOf(leader)} is the leader. ${next}`;
 }
@@ -163,7 +163,7 @@ function Members({
   const { isEtcd } = useSession();
   const last = leader?.now?.lastIndex ?? Math.max(...members.map(({ now }) => now?.lastIndex ?? 0));
   return (
-    <table class="sheet members">
+    <table class="card members">
       <thead>
         <tr>
           <th>member</th>
@@ -188,31 +188,31 @@ function Members({
           // If the member does not respond, the leader still knows its last index.
           const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
           const behind = Math.max(0, last - index);
-          const how = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "unreachable";
+          const lagText = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "unreachable";
           return (
             <tr key={String(member.id)} class={`m${i % 5}`}>
               <td>
                 <i aria-hidden="true" />
                 <b>{nameOf(stats)}</b>
-                {stats === leader && <span class="chip leads">leader</span>}
+                {stats === leader && <span class="chip leader">leader</span>}
                 {member.isLearner && <span class="chip">learner</span>}
                 <small>{member.clientUrls[0]?.replace(/^\w+:\/\//, "")}</small>
               </td>
               <td>
-                <span class="lane" role="img" aria-label={how}>
+                <span class="lag-bar" role="img" aria-label={lagText}>
                   <span style={{ width: `${100 * lagPosition(behind)}%` }} />
-                  {(error !== undefined || behind > 10) && <em>{how}</em>}
+                  {(error !== undefined || behind > 10) && <em>{lagText}</em>}
                 </span>
               </td>
               {now === undefined ? (
-                <td colSpan={4} class="soft">
+                <td colSpan={4} class="muted">
                   {error}
                 </td>
               ) : (
                 <>
-                  <td data-head="p99 WAL fsync">{isEtcd ? NO_VALUE : milliseconds(now.fsyncP99Us / 1_000)}</td>
-                  <td data-head="memory">{isEtcd ? NO_VALUE : bytes(now.memoryBytes)}</td>
-                  <td data-head="DB size in use">
+                  <td data-label="p99 WAL fsync">{isEtcd ? NO_VALUE : milliseconds(now.fsyncP99Us / 1_000)}</td>
+                  <td data-label="memory">{isEtcd ? NO_VALUE : bytes(now.memoryBytes)}</td>
+                  <td data-label="DB size in use">
                     {bytes(now.dbSizeInUseBytes)}
                     {now.quotaBackendBytes > 0 && (
                       <meter
@@ -224,7 +224,7 @@ function Members({
                       />
                     )}
                   </td>
-                  <td data-head="uptime">
+                  <td data-label="uptime">
                     {isEtcd || now.startedAt === 0 ? NO_VALUE : duration(now.time - now.startedAt)}
                     <small>{version}</small>
                   </td>
@@ -262,8 +262,8 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
       <figcaption>{title}</figcaption>
       <p>
         <b>{hasValue ? format(latest.value) : NO_VALUE}</b>
-        {latest === undefined && <span class="soft"> no data yet</span>}
-        {hasValue && members.length > 1 && !leaderOnly && <span class="soft"> on {nameOf(latest.member)}</span>}
+        {latest === undefined && <span class="muted"> no data yet</span>}
+        {hasValue && members.length > 1 && !leaderOnly && <span class="muted"> on {nameOf(latest.member)}</span>}
       </p>
       <svg
         viewBox={`0 -4 ${WIDTH} ${HEIGHT + 8}`}
@@ -286,7 +286,7 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
         ))}
       </svg>
       {points.length > 0 && (
-        <p class="soft small ends">
+        <p class="muted small axis-labels">
           <span>{clock(from)}</span>
           <span>{maxText}</span>
           <span>{clock(to)}</span>

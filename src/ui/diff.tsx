@@ -33,7 +33,7 @@ function useDiff(
   return parts;
 }
 
-const TooMuch = () => <p class="soft small">The diff is too large to show.</p>;
+const TooMuch = () => <p class="muted small">The diff is too large to show.</p>;
 
 const truncate = (text: string): string =>
   text.length <= MAX_HUNK_CHARS
@@ -41,7 +41,7 @@ const truncate = (text: string): string =>
     : `${text.slice(0, MAX_HUNK_CHARS)} … and ${pluralize(text.length - MAX_HUNK_CHARS, "more character")}`;
 
 const More = ({ of: { length } }: { readonly of: readonly unknown[] }) =>
-  length > MAX_HUNKS ? <p class="soft">… and {pluralize(length - MAX_HUNKS, "more hunk")}</p> : null;
+  length > MAX_HUNKS ? <p class="muted">… and {pluralize(length - MAX_HUNKS, "more hunk")}</p> : null;
 
 interface DifferenceProps {
   readonly before: () => string;
@@ -58,7 +58,7 @@ export function Difference({ before, after, inputs, same }: DifferenceProps) {
   if (parts === undefined) return null;
   if (parts === "too much") return <TooMuch />;
   const changed = parts.filter(({ added, removed }) => added || removed);
-  if (changed.length === 0) return <span class="soft small">{same}</span>;
+  if (changed.length === 0) return <span class="muted small">{same}</span>;
   return (
     <div class="diff">
       {changed.slice(0, MAX_HUNKS).map(({ value, added }, i) => (
@@ -89,7 +89,7 @@ export function SideBySide({ theirs, yours }: { readonly theirs: string; readonl
   }
   return (
     <>
-      <table class="diff sides">
+      <table class="diff side-by-side">
         <thead>
           <tr>
             <th>theirs</th>

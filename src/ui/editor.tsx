@@ -83,7 +83,7 @@ interface EditorProps {
 }
 
 export function Editor({ draft, newest, isWriting, change, save }: EditorProps) {
-  const { isStale: isOld } = useSession();
+  const { isStale } = useSession();
   const { text, seen, before, lineEnd } = draft;
   const [needsConfirmation, setNeedsConfirmation] = useState(false);
   /** The content of the chosen file, if the value is edited as a file. */
@@ -95,11 +95,11 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
   const isValid = useMemo(() => isJson(text), [text]);
   const wasValid = useMemo(() => isJson(before), [before]);
   const isBroken = wasValid && !isValid;
-  const mistake = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? findSyntaxError(text) : undefined;
-  const cannotSave = hasConflict || isOld || (lineEnd === undefined && file === undefined);
-  const write = (isSure: boolean): void => {
+  const syntaxError = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? findSyntaxError(text) : undefined;
+  const cannotSave = hasConflict || isStale || (lineEnd === undefined && file === undefined);
+  const write = (isConfirmed: boolean): void => {
     if (cannotSave) return;
-    const breaks = !isSure && (file === undefined ? isBroken : holdsJson(newest?.value) && !holdsJson(file));
+    const breaks = !isConfirmed && (file === undefined ? isBroken : holdsJson(newest?.value) && !holdsJson(file));
     setNeedsConfirmation(breaks);
     if (!breaks) save(seen, file ?? writtenAs(draft, isValid));
   };
@@ -107,7 +107,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
     <form onSubmit={(event) => event.preventDefault()}>
       {lineEnd === undefined ? (
         <>
-          <p class="soft">This value is too large for the editor, or is not plain text. Edit it as a file.</p>
+          <p class="muted">This value is too large for the editor, or is not plain text. Edit it as a file.</p>
           {newest !== undefined && <Download kv={newest} />}
           <p>
             <label>
@@ -151,13 +151,13 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
           </button>
         </div>
       )}
-      {mistake !== undefined && (
+      {syntaxError !== undefined && (
         <SyntaxErrorLine
           text={text}
-          {...mistake}
+          {...syntaxError}
           show={() => {
             field.current!.focus();
-            field.current!.setSelectionRange(mistake.at, mistake.at + 1);
+            field.current!.setSelectionRange(syntaxError.at, syntaxError.at + 1);
           }}
         />
       )}
@@ -170,7 +170,7 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
         </p>
       )}
       <div class="bar">
-        <button type="button" class="main" disabled={cannotSave} onClick={() => write(false)}>
+        <button type="button" class="primary" disabled={cannotSave} onClick={() => write(false)}>
           {isWriting ? "Saving …" : "Save"}
         </button>
         <button type="button" onClick={() => change(undefined)}>
@@ -210,7 +210,7 @@ function SyntaxErrorLine({ text, at, expected, show }: SyntaxErrorLineProps) {
   const line = text.slice(0, at).split("\n").length;
   const [letter = "", ...rest] = text.slice(at, at + 20).split("\n", 1)[0]!;
   return (
-    <p class="mistake" role="status">
+    <p class="syntax-error" role="status">
       Invalid JSON. Line {line}: expected {expected} here:{" "}
       <button type="button" class="link mono" onClick={show}>
         {text.slice(Math.max(start, at - 30), at)}

@@ -18,7 +18,7 @@ const BATCH_KEYS = 1_000;
 const READ_CONCURRENCY = 10;
 
 /** Leased keys are not restored, because without their lease they would never expire. */
-const ZERO_COUNTS = { scanned: 0, gone: 0, leased: 0 };
+const ZERO_COUNTS = { scanned: 0, deleted: 0, leased: 0 };
 
 interface FolderProps {
   readonly name: Uint8Array;
@@ -45,12 +45,12 @@ async function* keyBatches(
   { after = EMPTY, last, revision }: KeySpan = {},
 ) {
   for (let more = true; more; ) {
-    const level = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
-    const all = level.entries.map(({ key }) => key);
+    const page = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
+    const all = page.entries.map(({ key }) => key);
     const keys = last === undefined ? all : all.filter((key) => compareBytes(key, last) <= 0);
     if (keys.length > 0) yield { after, keys };
     after = keys.at(-1) ?? after;
-    more = level.more && keys.length === all.length;
+    more = page.more && keys.length === all.length;
   }
 }
 
@@ -60,7 +60,7 @@ async function* findDeleted(work: FolderContext, part: KeySpan) {
   for await (const { keys } of keyBatches(work, MAX_TXN_KEYS, part)) {
     const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
     const { results } = await finds.commit();
-    yield { scanned: keys.length, gone: keys.filter((_, i) => results[i]?.count === 0) };
+    yield { scanned: keys.length, deleted: keys.filter((_, i) => results[i]?.count === 0) };
   }
 }
 
@@ -112,8 +112,8 @@ async function restore(
 ): Promise<number> {
   let count = 0;
   for (const part of parts) {
-    for await (const { gone } of findDeleted(work, part)) {
-      count += await restoreKeys(work, await unleased(work, gone, part.revision));
+    for await (const { deleted } of findDeleted(work, part)) {
+      count += await restoreKeys(work, await unleased(work, deleted, part.revision));
       onProgress(count);
     }
   }
@@ -126,9 +126,9 @@ const restoredText = (count: number): string => `${pluralize(count, "key")} rest
 function useFolderContext(folder: FolderProps, failed: () => void) {
   const { client } = useSession();
   const [error, setError] = useState<Error>();
-  const over = useRef(new AbortController());
-  useEffect(() => () => over.current.abort(), []);
-  const { signal } = over.current;
+  const unmounted = useRef(new AbortController());
+  useEffect(() => () => unmounted.current.abort(), []);
+  const { signal } = unmounted.current;
   const run = async (task: () => Promise<void>): Promise<void> => {
     setError(undefined);
     try {
@@ -139,10 +139,10 @@ function useFolderContext(folder: FolderProps, failed: () => void) {
       failed();
     }
   };
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   // Focus a harmless button, so that pressing Enter twice deletes nothing.
-  useFocus(place, "button:not(.danger)");
-  return { error, run, place, work: { ...folder, client, signal } };
+  useFocus(container, "button:not(.danger)");
+  return { error, run, container, work: { ...folder, client, signal } };
 }
 
 /**
@@ -157,20 +157,20 @@ export function Folder({ name, changed }: FolderProps) {
   const folder = toAddress(name);
   const before = deletions.get(folder);
   const [count, setCount] = useState(before?.count ?? 0);
-  const [step, setStep] = useState<"idle" | "counts" | "asks" | "deletes" | "done" | "writes">(
+  const [step, setStep] = useState<"idle" | "counting" | "confirming" | "deleting" | "done" | "restoring">(
     before ? "done" : "idle",
   );
   /** How many of the deleted keys were restored. */
-  const [back, setBack] = useState<number>();
-  const { error, run, place, work } = useFolderContext({ name, changed }, () =>
+  const [restoredCount, setRestoredCount] = useState<number>();
+  const { error, run, container, work } = useFolderContext({ name, changed }, () =>
     setStep(deletions.has(folder) ? "done" : "idle"),
   );
 
   /** Counts the keys, and deletes them if `deletes`. */
   const go = (deletes: boolean): Promise<void> =>
     run(async () => {
-      setStep(deletes ? "deletes" : "counts");
-      setBack(undefined);
+      setStep(deletes ? "deleting" : "counting");
+      setRestoredCount(undefined);
       let done = 0;
       setCount(done);
       // A member applies each delete without yielding, so the batches must be small.
@@ -185,23 +185,23 @@ export function Folder({ name, changed }: FolderProps) {
         done += keys.length;
         setCount(done);
       }
-      setStep(deletes ? "done" : "asks");
+      setStep(deletes ? "done" : "confirming");
     });
   const undo = (): Promise<void> =>
     run(async () => {
-      setStep("writes");
-      await restore(work, deletions.get(folder)!.parts, setBack);
+      setStep("restoring");
+      await restore(work, deletions.get(folder)!.parts, setRestoredCount);
       deletions.delete(folder);
       setStep("idle");
     });
 
   return (
-    <div class="one" ref={place}>
+    <div class="panel" ref={container}>
       <Title value={name} />
-      <p class="facts">A folder: all keys with this prefix.</p>
+      <p class="metadata">A folder: all keys with this prefix.</p>
       <ErrorBanner error={error} />
-      {step === "counts" && <p role="status">{pluralize(count, "key")} so far …</p>}
-      {step === "asks" && (
+      {step === "counting" && <p role="status">{pluralize(count, "key")} so far …</p>}
+      {step === "confirming" && (
         <div class="banner" role="status">
           <p>
             <b>This deletes {pluralize(count, "key")}.</b> Applications will no longer find them. You can restore them
@@ -215,15 +215,15 @@ export function Folder({ name, changed }: FolderProps) {
           </button>
         </div>
       )}
-      {(step === "deletes" || step === "done") && (
+      {(step === "deleting" || step === "done") && (
         <p role="status">
-          {pluralize(count, "key")} deleted{step === "deletes" ? " …" : "."}
+          {pluralize(count, "key")} deleted{step === "deleting" ? " …" : "."}
         </p>
       )}
-      {back !== undefined && (
+      {restoredCount !== undefined && (
         <p role="status">
-          {`${restoredText(back)}${step === "writes" ? " …" : "."}`}
-          {step === "idle" && back < count && " The others were attached to a lease, or exist again."}
+          {`${restoredText(restoredCount)}${step === "restoring" ? " …" : "."}`}
+          {step === "idle" && restoredCount < count && " The others were attached to a lease, or exist again."}
         </p>
       )}
       {step === "done" && (
@@ -249,10 +249,10 @@ interface PastFolderProps extends FolderProps {
 export function PastFolder({ name, revision, changed, restored }: PastFolderProps) {
   const { mayWrite } = useSession();
   const [found, setFound] = useState<typeof ZERO_COUNTS>();
-  const [step, setStep] = useState<"idle" | "looks" | "found" | "writes">("idle");
+  const [step, setStep] = useState<"idle" | "searching" | "found" | "restoring">("idle");
   /** How many keys were restored since the last search. */
-  const [back, setBack] = useState<number>();
-  const { error, run, place, work } = useFolderContext({ name, changed }, () => {
+  const [restoredCount, setRestoredCount] = useState<number>();
+  const { error, run, container, work } = useFolderContext({ name, changed }, () => {
     // Some keys may have been restored already.
     setFound(undefined);
     setStep("idle");
@@ -260,15 +260,15 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
 
   const findRestorable = (): Promise<void> =>
     run(async () => {
-      setStep("looks");
-      setBack(undefined);
+      setStep("searching");
+      setRestoredCount(undefined);
       let totals = ZERO_COUNTS;
-      for await (const { scanned, gone } of findDeleted(work, { revision })) {
-        const free = (await unleased(work, gone, revision, true)).length;
+      for await (const { scanned, deleted } of findDeleted(work, { revision })) {
+        const free = (await unleased(work, deleted, revision, true)).length;
         totals = {
           scanned: totals.scanned + scanned,
-          gone: totals.gone + free,
-          leased: totals.leased + gone.length - free,
+          deleted: totals.deleted + free,
+          leased: totals.leased + deleted.length - free,
         };
         setFound(totals);
       }
@@ -276,16 +276,16 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
     });
   const write = (): Promise<void> =>
     run(async () => {
-      setStep("writes");
-      const count = await restore(work, [{ revision }], setBack);
+      setStep("restoring");
+      const count = await restore(work, [{ revision }], setRestoredCount);
       deletions.delete(toAddress(name));
       restored(restoredText(count));
     });
 
   return (
-    <div class="one" ref={place}>
+    <div class="panel" ref={container}>
       <Title value={name} />
-      <p class="facts">The folder at revision {formatCount(revision)}</p>
+      <p class="metadata">The folder at revision {formatCount(revision)}</p>
       <ErrorBanner error={error} />
       {step === "idle" && (
         <button type="button" onClick={findRestorable}>
@@ -294,19 +294,22 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
       )}
       {found !== undefined && (
         <p>
-          {formatCount(found.gone)} of {pluralize(found.scanned, "key")} {found.gone === 1 ? "was" : "were"} deleted.
+          {formatCount(found.deleted)} of {pluralize(found.scanned, "key")} {found.deleted === 1 ? "was" : "were"}{" "}
+          deleted.
           {found.leased > 0 && ` ${formatCount(found.leased)} more had a lease, and cannot be restored.`}
         </p>
       )}
-      {step === "found" && found!.gone > 0 && mayWrite() && (
+      {step === "found" && found!.deleted > 0 && mayWrite() && (
         <>
-          <button type="button" class="main" onClick={write}>
-            Restore {pluralize(found!.gone, "key")}
+          <button type="button" class="primary" onClick={write}>
+            Restore {pluralize(found!.deleted, "key")}
           </button>
-          <p class="soft small">Existing keys are not overwritten.</p>
+          <p class="muted small">Existing keys are not overwritten.</p>
         </>
       )}
-      {back !== undefined && <p role="status">{`${restoredText(back)}${step === "writes" ? " …" : "."}`}</p>}
+      {restoredCount !== undefined && (
+        <p role="status">{`${restoredText(restoredCount)}${step === "restoring" ? " …" : "."}`}</p>
+      )}
     </div>
   );
 }

@@ -4,18 +4,18 @@ import type { HealthIssue } from "../health/checks.ts";
 import { useSession } from "./session.tsx";
 
 /** An issue that several members have is shown once, with their names. */
-export function HealthIssues({ found }: { readonly found: readonly HealthIssue[] }) {
+export function HealthIssues({ issues }: { readonly issues: readonly HealthIssue[] }) {
   const { isEtcd } = useSession();
-  const groups = [...new Set(found.map(({ id }) => id))].map((id) => found.filter((each) => each.id === id));
+  const groups = [...new Set(issues.map(({ id }) => id))].map((id) => issues.filter((each) => each.id === id));
   return (
-    <ul class="sheet findings">
+    <ul class="card health-issues">
       {groups.map(([first, ...others]) => (
         <li key={first!.id} class={first!.severity}>
           <b>{sentence(first!)}</b>
           {others.length > 0 && (
-            <span class="soft"> Also affects {others.map(({ member }) => member).join(" and ")}.</span>
+            <span class="muted"> Also affects {others.map(({ member }) => member).join(" and ")}.</span>
           )}
-          <p class="soft">{first!.action}</p>
+          <p class="muted">{first!.action}</p>
           {/* The commands apply only to quorate members. */}
           {[...new Set(isEtcd ? [] : [first!, ...others].map(({ command }) => command))].map((command) => (
             <Command
@@ -51,7 +51,7 @@ export function Command({ text, on = "" }: { readonly text: string; readonly on?
       <button type="button" onClick={copy}>
         {isCopied ? "Copied" : "Copy"}
       </button>
-      {on !== "" && <span class="soft small">on {on}</span>}
+      {on !== "" && <span class="muted small">on {on}</span>}
     </div>
   );
 }

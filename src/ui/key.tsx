@@ -166,8 +166,8 @@ interface KeyViewProps {
 }
 
 export function KeyView({ name: key, past, revisions, changed, restored }: KeyViewProps) {
-  const { moments = [], ownCommand } = revisions ?? {};
-  const { client, mayWrite, isStale: isOld, isMasked, isEtcd } = useSession();
+  const { samples = [], ownCommand } = revisions ?? {};
+  const { client, mayWrite, isStale, isMasked, isEtcd } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
@@ -178,8 +178,8 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   const [reveals, setReveals] = useState(false);
   const [form, setForm] = useState<"text" | "bytes">("text");
   const [draft, setDraft] = useDraft(toAddress(key));
-  const place = useRef<HTMLDivElement>(null);
-  useFocus(place, "textarea, [aria-label=Value] .bar > button");
+  const container = useRef<HTMLDivElement>(null);
+  useFocus(container, "textarea, [aria-label=Value] .bar > button");
 
   useEffect(() => {
     const unmounted = new AbortController();
@@ -187,21 +187,21 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       setKnown(now);
       setReadError(undefined);
     };
-    const reading = { isEtcd, serializable: isOld, signal: unmounted.signal };
+    const reading = { isEtcd, serializable: isStale, signal: unmounted.signal };
     void retryUntilDone(() => watchKey(client, key, reading, notify), unmounted.signal, setReadError);
     return () => unmounted.abort();
-  }, [client, isOld]);
+  }, [client, isStale]);
   useEffect(() => {
     const unmounted = new AbortController();
     setOld(undefined);
     if (past !== undefined) {
-      client.get(key, { revision: past, serializable: isOld, signal: unmounted.signal }).then(
+      client.get(key, { revision: past, serializable: isStale, signal: unmounted.signal }).then(
         ({ kvs: [kv] }) => setOld({ kv }),
         (reason: Error) => unmounted.signal.aborted || setError(reason),
       );
     }
     return () => unmounted.abort();
-  }, [client, past, isOld]);
+  }, [client, past, isStale]);
 
   const newest = known?.kv;
   const kv = past === undefined ? newest : old?.kv;
@@ -229,30 +229,30 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   };
   if (known === undefined || (past !== undefined && old === undefined)) {
     return (
-      <div class="one">
+      <div class="panel">
         <Title value={key} />
         <ErrorBanner error={readError ?? error} />
-        {(readError ?? error) === undefined && <p class="soft">Loading …</p>}
+        {(readError ?? error) === undefined && <p class="muted">Loading …</p>}
       </div>
     );
   }
   return (
-    <div class="one" ref={place}>
+    <div class="panel" ref={container}>
       <Title value={key} />
-      <KeyMetadata name={key} kv={kv} past={past} moments={moments} />
+      <KeyMetadata name={key} kv={kv} past={past} samples={samples} />
       {kv !== undefined && past === undefined && readable(key) !== undefined && (
-        <details class="soft">
+        <details class="muted">
           <summary>CLI command</summary>
           <Command text={`${ownCommand ?? "quorate"} get ${quoted(keyName(key))} --endpoints ${location.host}`} />
         </details>
       )}
       <ErrorBanner error={readError ?? error} />
-      <div class="pair">
+      <div class="columns">
         <section aria-label="Value">
           <div class="bar">
             <h2>Value</h2>
             {draft === undefined && kv !== undefined && (
-              <div class="choice" role="group" aria-label="Show the value as">
+              <div class="toggle-group" role="group" aria-label="Show the value as">
                 {(["text", "bytes"] as const).map((each) => (
                   <button key={each} type="button" aria-pressed={form === each} onClick={() => setForm(each)}>
                     {each === "text" ? "Text" : "Bytes"}
@@ -263,7 +263,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             {draft === undefined && mayEdit && past === undefined && (
               <button
                 type="button"
-                class={newest === undefined ? "main" : ""}
+                class={newest === undefined ? "primary" : ""}
                 onClick={() => setDraft(draftOf(newest))}
               >
                 {newest === undefined ? "Create" : "Edit"}
@@ -322,7 +322,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
           </div>
           <History
             known={known}
-            moments={moments}
+            samples={samples}
             reveals={reveals && !isMasked}
             restore={mayEdit ? write : undefined}
             notify={setError}
@@ -345,29 +345,29 @@ export function Title({ value }: { readonly value: Uint8Array }) {
 }
 
 interface KeyMetadataProps extends Pick<KeyViewProps, "name" | "past"> {
-  readonly moments: readonly RevisionSample[];
+  readonly samples: readonly RevisionSample[];
   readonly kv: StoredKeyValue | undefined;
 }
 
-function KeyMetadata({ name, kv, past, moments }: KeyMetadataProps) {
+function KeyMetadata({ name, kv, past, samples }: KeyMetadataProps) {
   if (kv === undefined)
     return (
-      <p class="facts">
+      <p class="metadata">
         {past === undefined ? "This key does not exist." : "This key did not exist at that revision."}
-        <a class="main" href={`#/keys?${new URLSearchParams({ find: keyName(name) })}`}>
+        <a class="primary" href={`#/keys?${new URLSearchParams({ find: keyName(name) })}`}>
           Search key names for this text
         </a>
       </p>
     );
   return (
-    <p class="facts">
+    <p class="metadata">
       <span>
         version <b>{formatCount(kv.version)}</b>
       </span>
       <span>
         revision <b>{formatCount(kv.modRevision)}</b>
       </span>
-      <span>{timeOf(moments, kv.modRevision)}</span>
+      <span>{timeOf(samples, kv.modRevision)}</span>
       <span>
         <b>{bytes(kv.value.length)}</b>
       </span>
@@ -393,7 +393,7 @@ interface ValueProps {
 }
 
 function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
-  if (kv === undefined) return <pre class="soft">no value</pre>;
+  if (kv === undefined) return <pre class="muted">no value</pre>;
   const value = displayValue(kv.key, kv.value, reveals);
   const isBytes = (form === "bytes" && !value.isMasked) || readable(kv.value) === undefined;
   const text = isMasked
@@ -408,7 +408,7 @@ function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
         {text.slice(0, MAX_SHOWN_CHARS) || " "}
       </pre>
       {all > most && !isMasked && (
-        <p class="soft small">
+        <p class="muted small">
           Showing only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "character")}.
         </p>
       )}
@@ -423,13 +423,13 @@ function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
 
 interface HistoryProps {
   readonly known: KeyDetails;
-  readonly moments: readonly RevisionSample[];
+  readonly samples: readonly RevisionSample[];
   readonly reveals: boolean;
   readonly restore: ((value: Uint8Array) => void) | undefined;
   readonly notify: (error: Error) => void;
 }
 
-function History({ known: { history, kv, more }, moments, reveals, restore: putBack, notify: tell }: HistoryProps) {
+function History({ known: { history, kv, more }, samples, reveals, restore, notify }: HistoryProps) {
   const { isMasked } = useSession();
   const [drawn, setDrawn] = useState(VERSIONS_PER_PAGE);
   const text = (of: StoredKeyValue | undefined): string =>
@@ -438,16 +438,16 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
   const [isReading, setReading] = useState(false);
   const showMore = async (): Promise<void> => {
     setReading(true);
-    if (history.length < drawn + VERSIONS_PER_PAGE) await more().catch(tell);
+    if (history.length < drawn + VERSIONS_PER_PAGE) await more().catch(notify);
     setDrawn(drawn + VERSIONS_PER_PAGE);
     setReading(false);
   };
   return (
     <>
-      <ol class="log">
+      <ol class="history">
         {history.slice(0, drawn).map(({ type, kv: now, prevKv, expired }) => (
-          <li key={now.modRevision} class={type === "delete" ? "gone" : ""}>
-            <div class="what">
+          <li key={now.modRevision} class={type === "delete" ? "deleted" : ""}>
+            <div class="event-header">
               <b>
                 {type === "delete"
                   ? expired
@@ -457,13 +457,13 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
                     ? "created"
                     : `version ${now.version}`}
               </b>
-              <span class="soft">
-                {[timeOf(moments, now.modRevision), `revision ${formatCount(now.modRevision)}`]
+              <span class="muted">
+                {[timeOf(samples, now.modRevision), `revision ${formatCount(now.modRevision)}`]
                   .filter(Boolean)
                   .join(", ")}
               </span>
-              {putBack !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
-                <button type="button" class="link" onClick={() => putBack(now.value)}>
+              {restore !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
+                <button type="button" class="link" onClick={() => restore(now.value)}>
                   Restore
                 </button>
               )}
@@ -485,7 +485,7 @@ function History({ known: { history, kv, more }, moments, reveals, restore: putB
         </button>
       ) : (
         last !== undefined &&
-        last.kv.version !== 1 && <p class="soft small">Older versions were compacted and are no longer available.</p>
+        last.kv.version !== 1 && <p class="muted small">Older versions were compacted and are no longer available.</p>
       )}
     </>
   );

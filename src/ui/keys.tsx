@@ -32,7 +32,7 @@ interface KeyRow {
    * The row's position among its siblings, from 1, and their number. Screen readers need both, because not all rows are
    * rendered.
    */
-  readonly place: number;
+  readonly position: number;
   readonly siblingCount: number;
 }
 
@@ -49,46 +49,48 @@ async function readChildren(
   count: number,
   options: ChildrenOptions,
 ): Promise<Children> {
-  let level = await client.children(folder, { limit: count, ...options });
-  const entries = [...level.entries];
-  while (level.more && entries.length < count) {
+  let children = await client.children(folder, { limit: count, ...options });
+  const entries = [...children.entries];
+  while (children.more && entries.length < count) {
     const after = entries.at(-1)!.key;
-    level = await client.children(folder, { startAfter: after, limit: count - entries.length, ...options });
-    entries.push(...level.entries);
+    children = await client.children(folder, { startAfter: after, limit: count - entries.length, ...options });
+    entries.push(...children.entries);
   }
-  return { ...level, entries };
+  return { ...children, entries };
 }
 
 /** Reads the children of all open folders. */
 async function readTree(client: Client, root: string, open: OpenFolders, options: ChildrenOptions) {
-  const levels = new Map<string, Children>();
+  const childrenByFolder = new Map<string, Children>();
   const read = async (folder: string): Promise<void> => {
-    const level = await readChildren(client, fromAddress(folder), open.get(folder) ?? PAGE_ENTRIES, options);
-    levels.set(folder, level);
-    const inner = level.entries.filter(({ key, isFolder }) => isFolder && open.has(name(key)));
+    const children = await readChildren(client, fromAddress(folder), open.get(folder) ?? PAGE_ENTRIES, options);
+    childrenByFolder.set(folder, children);
+    const inner = children.entries.filter(({ key, isFolder }) => isFolder && open.has(name(key)));
     await Promise.all(inner.map(({ key }) => read(name(key))));
   };
   await read(root);
-  return levels;
+  return childrenByFolder;
 }
 
-function rowsOf(levels: ReadonlyMap<string, Children>, folder: string, depth = 0): KeyRow[] {
-  const level = levels.get(folder);
-  if (level === undefined) return [];
+function rowsOf(childrenByFolder: ReadonlyMap<string, Children>, folder: string, depth = 0): KeyRow[] {
+  const children = childrenByFolder.get(folder);
+  if (children === undefined) return [];
   const prefix = fromAddress(folder);
   const hidden = depth === 0 ? 0 : prefix.length;
-  const siblingCount = level.entries.length + Number(level.more);
-  const rows = level.entries.flatMap(({ key, isFolder, count }, i): KeyRow[] => {
-    const row = { key, depth, hidden, count, place: i + 1, siblingCount: siblingCount };
-    return isFolder ? [{ ...row, kind: "folder" }, ...rowsOf(levels, name(key), depth + 1)] : [{ ...row, kind: "key" }];
+  const siblingCount = children.entries.length + Number(children.more);
+  const rows = children.entries.flatMap(({ key, isFolder, count }, i): KeyRow[] => {
+    const row = { key, depth, hidden, count, position: i + 1, siblingCount };
+    return isFolder
+      ? [{ ...row, kind: "folder" }, ...rowsOf(childrenByFolder, name(key), depth + 1)]
+      : [{ ...row, kind: "key" }];
   });
-  return level.more
-    ? [...rows, { key: prefix, depth, kind: "more", hidden, count: 0, place: siblingCount, siblingCount }]
+  return children.more
+    ? [...rows, { key: prefix, depth, kind: "more", hidden, count: 0, position: siblingCount, siblingCount }]
     : rows;
 }
 
 const rowOf = (key: Uint8Array, i: number, all: readonly Uint8Array[]): KeyRow => ({
-  ...{ key, depth: 0, kind: "key", hidden: 0, count: 0, place: i + 1, siblingCount: all.length },
+  ...{ key, depth: 0, kind: "key", hidden: 0, count: 0, position: i + 1, siblingCount: all.length },
 });
 
 /** The address of a folder ends in `*`. In the address of a key, this would be `%2a`. */
@@ -126,16 +128,16 @@ export function Keys({ address }: { readonly address: string }) {
     setAt(String(to ?? ""));
   };
   const callbacks = { changed, restored: (what: string): void => choose(undefined, what) };
-  const isOld = revisions?.isStale === true;
+  const isStale = revisions?.isStale === true;
   const here = useMemo(
-    () => (isOld ? { ...session, isStale: isOld, mayWrite: () => false } : session),
-    [isOld, ...Object.values(session)],
+    () => (isStale ? { ...session, isStale, mayWrite: () => false } : session),
+    [isStale, ...Object.values(session)],
   );
   const isFolder = address.endsWith("*");
   const key = fromAddress(isFolder ? address.slice(0, -1) : address);
   return (
     <SessionContext.Provider value={here}>
-      <h1 class="unseen">Keys</h1>
+      <h1 class="visually-hidden">Keys</h1>
       <RevisionPicker
         name={keyName(key)}
         revision={past}
@@ -145,11 +147,11 @@ export function Keys({ address }: { readonly address: string }) {
         choose={choose}
       />
       <ErrorBanner error={error} />
-      {isOld && <StaleBanner />}
-      <div class={past === undefined ? "sheet keys" : "sheet keys past"}>
+      {isStale && <StaleBanner />}
+      <div class={past === undefined ? "card keys" : "card keys past"}>
         <Tree address={address} past={past} revisions={revisions} />
         {address === "" ? (
-          <p class="one soft">Select a key to see its value and its history.</p>
+          <p class="panel muted">Select a key to see its value and its history.</p>
         ) : !isFolder ? (
           <KeyView key={address} name={key} past={past} revisions={revisions} {...callbacks} />
         ) : past === undefined ? (
@@ -169,7 +171,7 @@ interface TreeProps {
 }
 
 function Tree({ address, past, revisions }: TreeProps) {
-  const { client, mayWrite, isStale: isOld } = useSession();
+  const { client, mayWrite, isStale } = useSession();
   const [part, setPart] = useQueryParam("find");
   const root = name(encodeUtf8(part));
   const [open, setOpen] = useState<OpenFolders>(() => parentsOf(address));
@@ -184,12 +186,12 @@ function Tree({ address, past, revisions }: TreeProps) {
     async (_, signal) =>
       revision === undefined
         ? undefined
-        : readTree(client, root, open, { revision: past, serializable: isOld, signal }),
+        : readTree(client, root, open, { revision: past, serializable: isStale, signal }),
     Infinity,
     root,
     open,
     revision,
-    isOld,
+    isStale,
   );
   const found = useSearch(part, past);
   const rows = useMemo(
@@ -260,7 +262,7 @@ function Tree({ address, past, revisions }: TreeProps) {
   const end = Math.min(rows.length, scrolled + Math.ceil(innerHeight / ROW_HEIGHT) + OVERSCAN_ROWS);
 
   return (
-    <div class="side">
+    <div class="sidebar">
       <input
         class="mono"
         type="search"
@@ -293,11 +295,11 @@ function Tree({ address, past, revisions }: TreeProps) {
               id={`row-${i}`}
               role="treeitem"
               aria-level={row.depth + 1}
-              aria-posinset={row.place}
+              aria-posinset={row.position}
               aria-setsize={row.siblingCount}
               aria-expanded={row.kind === "folder" ? open.has(name(row.key)) : undefined}
               aria-selected={i === chosenAt}
-              class={i === at ? "at" : ""}
+              class={i === at ? "active" : ""}
               style={{ paddingLeft: `${10 + 16 * row.depth}px` }}
               onClick={(event) => {
                 setAt(i);
@@ -306,23 +308,23 @@ function Tree({ address, past, revisions }: TreeProps) {
               }}
               onAuxClick={({ button }) => button === 1 && row.kind === "key" && openTab(row)}
             >
-              <span class="fold" aria-hidden="true">
+              <span class="expander" aria-hidden="true">
                 {row.kind === "folder" ? (open.has(name(row.key)) ? "▾" : "▸") : ""}
               </span>
               <span class={row.kind === "more" ? "link" : "key"}>{labelOf(row)}</span>
-              <span class="end">{row.kind !== "folder" ? "" : row.count > 1_000 ? "1,000+" : row.count}</span>
+              <span class="count">{row.kind !== "folder" ? "" : row.count > 1_000 ? "1,000+" : row.count}</span>
             </li>
           ))}
         <li role="none" style={{ height: `${(rows.length - end) * ROW_HEIGHT}px` }} />
       </ul>
       {part !== "" && (
-        <p class="soft small looked" role="status">
+        <p class="muted small tree-status" role="status">
           {progressOf(found)}
         </p>
       )}
-      {part === "" && response !== undefined && rows.length === 0 && <p class="soft empty">No keys.</p>}
+      {part === "" && response !== undefined && rows.length === 0 && <p class="muted empty">No keys.</p>}
       {[...deletions.keys()].map((folder) => (
-        <p key={folder} class="looked">
+        <p key={folder} class="tree-status">
           You deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Restore it</a>
         </p>
       ))}
@@ -334,7 +336,7 @@ function progressOf(found: SearchResult | undefined): string {
   if (found === undefined) return "";
   const { keys, scanned, state, error } = found;
   if (error !== undefined) return "The search failed. Showing the keys with this prefix.";
-  if (state === "looks") return `Searching: ${pluralize(scanned, "name")} so far …`;
+  if (state === "searching") return `Searching: ${pluralize(scanned, "name")} so far …`;
   return state === "done"
     ? `Searched ${pluralize(scanned, "name")}.`
     : `Showing the first ${keys.length} matches. Type more to narrow the search.`;
@@ -343,15 +345,15 @@ function progressOf(found: SearchResult | undefined): string {
 /** Navigates to a key that does not exist yet, where the user can create it. */
 function NewKey({ folder }: { readonly folder: string }) {
   const [name, setName] = useState<string>();
-  const place = useRef<HTMLFormElement>(null);
-  useLayoutEffect(() => place.current?.querySelector("input")?.focus(), [name === undefined]);
+  const container = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => container.current?.querySelector("input")?.focus(), [name === undefined]);
   const go = (event: Event): void => {
     event.preventDefault();
     if (name) goToKey(toAddress(encodeUtf8(name)));
     setName(undefined);
   };
   return (
-    <form class="new" ref={place} onSubmit={go}>
+    <form class="new" ref={container} onSubmit={go}>
       {name === undefined ? (
         <button type="button" onClick={() => setName(decodeUtf8(fromAddress(folder)))}>
           New key
@@ -383,16 +385,16 @@ interface RevisionPickerProps {
 }
 
 /** Selects the revision at which the view shows the store, by a slider or by the time of day. */
-function RevisionPicker({ name, revision, revisions, notice: news, drag, choose }: RevisionPickerProps) {
-  const { first, last, moments } = revisions ?? { first: 1, last: 1, moments: [] };
+function RevisionPicker({ name, revision, revisions, notice, drag, choose }: RevisionPickerProps) {
+  const { first, last, samples } = revisions ?? { first: 1, last: 1, samples: [] };
   const at = revision ?? last;
   const limited = (to: number): number | undefined => (to >= last ? undefined : Math.max(first, to));
-  const place = useRef<HTMLDivElement>(null);
-  useFocus(place, "input");
+  const container = useRef<HTMLDivElement>(null);
+  useFocus(container, "input");
   // The restore button is gone, so move the focus. On a narrow screen, this also scrolls the message into view.
-  useEffect(() => void (news !== "" && place.current!.querySelector("input")!.focus()), [news]);
+  useEffect(() => void (notice !== "" && container.current!.querySelector("input")!.focus()), [notice]);
   return (
-    <div class="time" ref={place}>
+    <div class="revision-picker" ref={container}>
       <button
         type="button"
         aria-label="Previous revision"
@@ -406,25 +408,25 @@ function RevisionPicker({ name, revision, revisions, notice: news, drag, choose 
         type="range"
         aria-label="Revision"
         disabled={revisions === undefined}
-        aria-valuetext={revision === undefined ? "now" : `revision ${revision}, ${timeOf(moments, revision)}`}
+        aria-valuetext={revision === undefined ? "now" : `revision ${revision}, ${timeOf(samples, revision)}`}
         min={first}
         max={last}
         value={at}
         onInput={({ currentTarget }) => drag(Number(currentTarget.value))}
         onChange={({ currentTarget }) => choose(limited(Number(currentTarget.value)))}
       />
-      <TimeField text="at" moments={moments} choose={(to) => choose(limited(to))} />
+      <TimeField text="at" samples={samples} choose={(to) => choose(limited(to))} />
       <output>
         {revision === undefined ? (
           <>
-            <b>{news || (revisions?.isStale === true ? "This member's latest revision" : "Current revision")}.</b>{" "}
-            <span class="soft">
-              {news === "" ? "Drag the slider to see past revisions." : "Showing the current revision."}
+            <b>{notice || (revisions?.isStale === true ? "This member's latest revision" : "Current revision")}.</b>{" "}
+            <span class="muted">
+              {notice === "" ? "Drag the slider to see past revisions." : "Showing the current revision."}
             </span>
           </>
         ) : (
           <>
-            <b>{[`Revision ${formatCount(revision)}`, timeOf(moments, revision)].filter(Boolean).join(", ")}.</b>{" "}
+            <b>{[`Revision ${formatCount(revision)}`, timeOf(samples, revision)].filter(Boolean).join(", ")}.</b>{" "}
             <a href={`#/changes?${new URLSearchParams({ at: String(revision + 1), find: name })}`}>
               Changes since then
             </a>{" "}

@@ -17,7 +17,7 @@ const MAX_LEASES = 50;
 const MAX_WAITERS = 20;
 
 interface QueuedSession {
-  readonly who: string;
+  readonly label: string;
   /** `undefined` if the lease is not among those that the view has loaded. */
   readonly ttl: number | undefined;
   readonly grantedTtl: number;
@@ -28,7 +28,7 @@ interface Queue {
   /**
    * The create revision of the holder's key. It is the fencing token: it is higher than that of every earlier holder.
    */
-  readonly token: number;
+  readonly fencingToken: number;
   /** The revision at which the holder acquired the lock, unless that history is compacted. */
   readonly since: number | undefined;
   readonly contenders: readonly QueuedSession[];
@@ -47,15 +47,16 @@ function ignorePermissionDenied(error: unknown): undefined {
  * The revision since which a session holds the lock: when it joined the queue, or when its last predecessor left. A
  * real etcd's history is too slow for this query.
  */
-async function heldSince(client: Client, name: Uint8Array, token: number, signal: AbortSignal) {
+async function heldSince(client: Client, name: Uint8Array, fencingToken: number, signal: AbortSignal) {
   const options = { prefix: true, noPut: true, prevKv: true, onlyReadable: true } as const;
-  const watch = client.watch(name, { ...options, startRevision: token + 1, signal });
-  let since = token;
+  const watch = client.watch(name, { ...options, startRevision: fencingToken + 1, signal });
+  let since = fencingToken;
   try {
     const { revision } = await watch.opened();
     watch.requestProgress();
     for await (const batch of watch) {
-      for (const { kv, prevKv } of batch.events) if ((prevKv?.createRevision ?? token) < token) since = kv.modRevision;
+      for (const { kv, prevKv } of batch.events)
+        if ((prevKv?.createRevision ?? fencingToken) < fencingToken) since = kv.modRevision;
       if (batch.revision >= revision) return since;
     }
   } catch (error) {
@@ -86,15 +87,15 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       const { kvs, count } = found ?? { kvs: [], count: 0 };
       const contenders = kvs.filter(({ key, lease }) => toAddress(key).endsWith(suffix(lease)));
       if (contenders.length === 0) return undefined;
-      const token = contenders[0]!.createRevision;
-      const same = isEtcd ? { since: undefined } : known.find((queue) => queue.token === token);
-      const since = same === undefined ? await heldSince(client, name, token, signal) : same.since;
+      const fencingToken = contenders[0]!.createRevision;
+      const same = isEtcd ? { since: undefined } : known.find((queue) => queue.fencingToken === fencingToken);
+      const since = same === undefined ? await heldSince(client, name, fencingToken, signal) : same.since;
       return {
-        ...{ name, count, token, since },
+        ...{ name, count, fencingToken, since },
         contenders: contenders.map(({ key, value, lease }) => {
           const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
-            who: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,
+            label: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,
             ttl,
             grantedTtl,
           };
@@ -121,54 +122,55 @@ export function Locks() {
     },
     session.isEtcd ? ETCD_REFRESH_MS : REFRESH_MS,
   );
-  const moments = useRevisionSamples(response?.newest);
+  const samples = useRevisionSamples(response?.newest);
   return (
     <>
-      <h1 class="unseen">Locks</h1>
+      <h1 class="visually-hidden">Locks</h1>
       <ErrorBanner error={error} />
       <div class="locks">
         <section>
-          <div class="head">
+          <div class="section-header">
             <h2>Locks and elections</h2>
           </div>
-          <div class="sheet">
-            {response?.queues.map(({ name, token, since, contenders: places, count }) => (
+          <div class="card">
+            {response?.queues.map(({ name, fencingToken, since, contenders, count }) => (
               <div class="queue" key={toAddress(name)}>
                 <h3>
                   <span class="key">{keyName(name.subarray(0, -1))}</span>{" "}
-                  <span class="soft">
-                    {since !== undefined && `since ${timeOf(moments, since)}, `}fencing token {formatCount(token)}
+                  <span class="muted">
+                    {since !== undefined && `since ${timeOf(samples, since)}, `}fencing token{" "}
+                    {formatCount(fencingToken)}
                   </span>
                 </h3>
                 <ol>
-                  {places.map((place, i) => (
-                    <li key={place.who} class={i === 0 ? "holds" : ""}>
-                      <span class="turn" role="img" aria-label={i === 0 ? "holder" : `waiter ${i}`}>
+                  {contenders.map((contender, i) => (
+                    <li key={contender.label} class={i === 0 ? "holder" : ""}>
+                      <span class="position" role="img" aria-label={i === 0 ? "holder" : `waiter ${i}`}>
                         {i === 0 ? "●" : i}
                       </span>
-                      <span class="key">{place.who}</span>
-                      <TimeLeft {...place} />
+                      <span class="key">{contender.label}</span>
+                      <TimeLeft {...contender} />
                     </li>
                   ))}
                 </ol>
-                {count > places.length && (
-                  <p class="soft small">and {pluralize(count - places.length, "more waiter")}</p>
+                {count > contenders.length && (
+                  <p class="muted small">and {pluralize(count - contenders.length, "more waiter")}</p>
                 )}
               </div>
             ))}
             {response !== undefined && response.left > 0 && (
-              <p class="soft empty">
+              <p class="muted empty">
                 {pluralize(response.left, "more lock or election", "more locks or elections")} not shown.
               </p>
             )}
-            {response?.queues.length === 0 && <p class="soft empty">No locks or elections.</p>}
+            {response?.queues.length === 0 && <p class="muted empty">No locks or elections.</p>}
           </div>
         </section>
         <section>
-          <div class="head">
-            <h2>Leases</h2> <span class="soft">next to expire first</span>
+          <div class="section-header">
+            <h2>Leases</h2> <span class="muted">next to expire first</span>
           </div>
-          <table class="sheet rows">
+          <table class="card rows">
             <thead>
               <tr>
                 <th>attached keys</th>
@@ -180,13 +182,13 @@ export function Locks() {
                 <tr key={String(id)}>
                   <td>
                     {key === undefined ? (
-                      <span class="soft">no key</span>
+                      <span class="muted">no key</span>
                     ) : (
                       <a class="key" href={`#/keys/${toAddress(key)}`}>
                         {keyName(key)}
                       </a>
                     )}
-                    {keys > 1 && <span class="soft"> and {pluralize(keys - 1, "other")}</span>}
+                    {keys > 1 && <span class="muted"> and {pluralize(keys - 1, "other")}</span>}
                   </td>
                   <td>
                     <TimeLeft ttl={ttl} grantedTtl={grantedTtl} />
@@ -196,13 +198,13 @@ export function Locks() {
             </tbody>
           </table>
           {response !== undefined && (response.more || response.leases.length > MAX_LEASES) && (
-            <p class="soft empty">
+            <p class="muted empty">
               {response.more
                 ? "There are more leases than the web UI can load, so some locks may be missing."
                 : `${pluralize(response.leases.length - MAX_LEASES, "more lease")} will expire later.`}
             </p>
           )}
-          {response?.leases.length === 0 && <p class="soft empty">No leases.</p>}
+          {response?.leases.length === 0 && <p class="muted empty">No leases.</p>}
         </section>
       </div>
     </>
@@ -210,9 +212,9 @@ export function Locks() {
 }
 
 function TimeLeft({ ttl, grantedTtl }: Pick<QueuedSession, "ttl" | "grantedTtl">) {
-  if (ttl === undefined) return <span class="left">{NO_VALUE}</span>;
+  if (ttl === undefined) return <span class="ttl">{NO_VALUE}</span>;
   return (
-    <span class="left">
+    <span class="ttl">
       <meter
         min={0}
         low={grantedTtl / 3}

@@ -83,7 +83,7 @@ function App() {
   /** The key ranges that the user may write. */
   const [writableRanges, setWritableRanges] = useState<readonly Span[]>([]);
   /** The version of the member that served the web UI. */
-  const release = useRef<string | undefined>(undefined);
+  const servedVersion = useRef<string | undefined>(undefined);
   /** Why the web UI must be reloaded. */
   const [stale, setStale] = useState<string>();
   const find = useRef<HTMLInputElement>(null);
@@ -133,9 +133,9 @@ function App() {
   useEffect(() => {
     const checkServer = async (): Promise<void> => {
       const now = await fetchServerInfo();
-      release.current ??= now === "login" ? undefined : now.version;
+      servedVersion.current ??= now === "login" ? undefined : now.version;
       if (now === "login") setStale("Your session has expired. Log in again to continue.");
-      else if (now.version !== release.current) setStale("The member runs a different version than this web UI.");
+      else if (now.version !== servedVersion.current) setStale("The member runs a different version than this web UI.");
       else setServed(now);
     };
     // If the server does not respond, the client keeps retrying.
@@ -208,7 +208,7 @@ function App() {
           />
           <kbd aria-hidden="true">/</kbd>
         </form>
-        <span class="mode soft">
+        <span class="mode muted">
           {isMasked ? "values hidden" : { edit: "", read: "read-only", status: "status only", off: "" }[mode]}
         </span>
         {user !== undefined && hadAccess && <span class="user">{user}</span>}
@@ -254,7 +254,7 @@ function App() {
         <ErrorBanner error={error} />
         {showsLogin && <Login notify={setLogin} />}
         {showsLogin && !hadAccess ? null : client === undefined || served === undefined ? (
-          <p class="soft">Connecting …</p>
+          <p class="muted">Connecting …</p>
         ) : (
           <SessionContext.Provider
             value={{ ...served, client, leader, disconnectedAt, isStale: false, mayWrite, isMasked, showLogin }}
@@ -303,9 +303,9 @@ function Login({ notify }: { readonly notify: (login: readonly [string, string])
     notify([name, password]);
   };
   return (
-    <form class="sheet login" onSubmit={logIn}>
+    <form class="card login" onSubmit={logIn}>
       <h1>Log in</h1>
-      <p class="soft">Authentication is enabled. Your user's permissions apply in the web UI.</p>
+      <p class="muted">Authentication is enabled. Your user's permissions apply in the web UI.</p>
       <label>
         Name{" "}
         <input
@@ -324,7 +324,7 @@ function Login({ notify }: { readonly notify: (login: readonly [string, string])
           onInput={({ currentTarget }) => setPassword(currentTarget.value)}
         />
       </label>
-      <button type="submit" class="main">
+      <button type="submit" class="primary">
         Log in
       </button>
     </form>

@@ -16,7 +16,7 @@ export interface Revisions {
   readonly last: number;
   /** The member has no leader. It may lack newer revisions, and writes are unavailable. */
   readonly isStale: boolean;
-  readonly moments: readonly RevisionSample[];
+  readonly samples: readonly RevisionSample[];
   /** The command that runs `quorate` on the member's host. */
   readonly ownCommand: string | undefined;
 }
@@ -31,7 +31,7 @@ async function ownSample(client: Client, signal: AbortSignal) {
 export async function ownRevisions(client: Client, isEtcd: boolean, signal: AbortSignal) {
   const { time, revision, compactRevision, hasLeader, ownCommand } = await ownSample(client, signal);
   const first = isEtcd ? await firstOf(client, revision, signal) : Math.max(1, compactRevision);
-  return { first, last: revision, isStale: hasLeader === 0, moment: { time, revision }, ownCommand };
+  return { first, last: revision, isStale: hasLeader === 0, sample: { time, revision }, ownCommand };
 }
 
 /** The oldest revision that a real etcd still has. etcd reports it only to a watch that starts before it. */
@@ -72,8 +72,8 @@ export function useRevisionSamples(newest: RevisionSample | undefined): readonly
 export function useRevisions(): { readonly revisions: Revisions | undefined; readonly error: Error | undefined } {
   const { isEtcd } = useSession();
   const { response: now, error } = useQuery((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
-  const moments = useRevisionSamples(now?.moment);
-  const revisions = useMemo(() => now && { ...now, moments }, [now, moments]);
+  const samples = useRevisionSamples(now?.sample);
+  const revisions = useMemo(() => now && { ...now, samples }, [now, samples]);
   return { revisions, error };
 }
 
@@ -85,20 +85,20 @@ export const StaleBanner = () => (
 
 interface TimeFieldProps {
   readonly text: string;
-  readonly moments: readonly RevisionSample[];
+  readonly samples: readonly RevisionSample[];
   readonly choose: (revision: number) => void;
 }
 
 /** Jumps to a time within the last hour. */
-export function TimeField({ text, moments, choose }: TimeFieldProps) {
-  if (moments.length === 0) return null;
+export function TimeField({ text, samples, choose }: TimeFieldProps) {
+  if (samples.length === 0) return null;
   return (
     <label title="A time within the last hour">
       {text}{" "}
       <input
         type="time"
         onChange={({ currentTarget: { value } }) => {
-          const revision = value === "" ? undefined : revisionAt(moments, value);
+          const revision = value === "" ? undefined : revisionAt(samples, value);
           if (revision !== undefined) choose(revision);
         }}
       />

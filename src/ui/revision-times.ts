@@ -27,18 +27,18 @@ export function appendSamples(known: readonly RevisionSample[], fresh: readonly 
 }
 
 /** For example "about 15:10". */
-export function timeOf(moments: readonly RevisionSample[], revision: number): string {
-  const i = moments.findIndex((moment) => moment.revision >= revision);
-  if (i < 0) return moments.length === 0 ? "" : "just now";
-  const { time } = moments[i]!;
-  const isKnown = i > 0 && time - moments[i - 1]!.time < MAX_GAP_MS;
+export function timeOf(samples: readonly RevisionSample[], revision: number): string {
+  const i = samples.findIndex((sample) => sample.revision >= revision);
+  if (i < 0) return samples.length === 0 ? "" : "just now";
+  const { time } = samples[i]!;
+  const isKnown = i > 0 && time - samples[i - 1]!.time < MAX_GAP_MS;
   return `${isKnown ? "about" : "before"} ${timeOfDay(time).slice(0, 5)}`;
 }
 
 /** The revision at this time of day, such as 15:10, or else that of the oldest sample. */
-export function revisionAt(moments: readonly RevisionSample[], clock: string): number | undefined {
+export function revisionAt(samples: readonly RevisionSample[], clock: string): number | undefined {
   const [hours = 0, minutes = 0] = clock.split(":").map(Number);
   const today = new Date().setHours(hours, minutes, 0, 0);
   const at = today > Date.now() ? today - DAY_MS : today;
-  return (moments.filter(({ time }) => time <= at).at(-1) ?? moments[0])?.revision;
+  return (samples.filter(({ time }) => time <= at).at(-1) ?? samples[0])?.revision;
 }

@@ -16,7 +16,7 @@ export interface SearchResult {
   readonly keys: readonly Uint8Array[];
   /** How many keys were scanned. */
   readonly scanned: number;
-  readonly state: "looks" | "done" | "full";
+  readonly state: "searching" | "done" | "full";
   readonly error?: Error;
 }
 
@@ -50,7 +50,7 @@ async function find(
     report({
       keys: keys.slice(0, MAX_RESULTS),
       scanned,
-      state: keys.length >= MAX_RESULTS ? "full" : more ? "looks" : "done",
+      state: keys.length >= MAX_RESULTS ? "full" : more ? "searching" : "done",
     });
   }
 }
@@ -63,7 +63,7 @@ export function useSearch(part: string, revision: number | undefined): SearchRes
     setFound(undefined);
     if (part === "") return undefined;
     const unmounted = new AbortController();
-    let last: SearchResult = { keys: [], scanned: 0, state: "looks" };
+    let last: SearchResult = { keys: [], scanned: 0, state: "searching" };
     const report = (now: SearchResult): void => {
       last = now;
       if (!unmounted.signal.aborted) setFound(now);

@@ -52,13 +52,13 @@ export const useSession = (): UiSession => useContext(SessionContext)!;
 const member = new URL("socket", location.href.replace(/[?#].*/, "")).href.replace(/^http/, "ws");
 
 /** Opens a client. `notify` is notified at once of leader changes and lost connections. */
-export const open = (tell: (event: ClientEvent) => void, username?: string, password?: string) =>
+export const open = (notify: (event: ClientEvent) => void, username?: string, password?: string) =>
   connectWithObserver(
     {
       ...{ endpoints: [member], username, password },
       ...{ timeoutMs: TIMEOUT_MS, keepAliveTimeMs: KEEP_ALIVE_MS, keepAliveTimeoutMs: TIMEOUT_MS },
     },
-    { notify: tell },
+    { notify },
   );
 
 /**
@@ -152,12 +152,12 @@ export function useQuery<T>(
 }
 
 /** Retries `work` until it succeeds, and reports each error to `notify`. */
-export async function retryUntilDone(work: () => Promise<void>, signal: AbortSignal, tell: (error: Error) => void) {
+export async function retryUntilDone(work: () => Promise<void>, signal: AbortSignal, notify: (error: Error) => void) {
   while (!signal.aborted) {
     try {
       return await work();
     } catch (error) {
-      if (!signal.aborted) tell(error as Error);
+      if (!signal.aborted) notify(error as Error);
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   }

@@ -165,9 +165,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.emulateMedia({ forcedColors: "active" });
     const colour = (selector: string) =>
       page.evaluate(`getComputedStyle(document.querySelector("${selector}")).backgroundColor`);
-    await page.locator(".lane span").waitFor();
+    await page.locator(".lag-bar span").waitFor();
     const ground = await colour("body");
-    for (const selector of [".lane span", ".members i", "[aria-pressed=true]"]) {
+    for (const selector of [".lag-bar span", ".members i", "[aria-pressed=true]"]) {
       expect(await colour(selector), selector).not.toBe(ground);
     }
     await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);

@@ -18,7 +18,7 @@ async function listener(port = 0): Promise<{ readonly port: number; close(): Pro
 
 interface News {
   readonly event: string;
-  readonly majorityOf?: readonly string[];
+  readonly quorumOf?: readonly string[];
   readonly clientUrl: string;
 }
 
@@ -45,7 +45,7 @@ it("a member says that it waits for a majority, and is ready once there is one, 
     again.stdout.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line) as News]));
   await again.until(({ stdout }) => stdout.includes("\n"));
   const { clientUrl } = said()[0]!;
-  expect(said()).toMatchObject([{ event: "waiting", majorityOf: ["n1", "n2", "n3"] }]);
+  expect(said()).toMatchObject([{ event: "waiting", quorumOf: ["n1", "n2", "n3"] }]);
   await taken[1].close();
   const second = run("n2");
   await again.until(({ stdout }) => stdout.split("\n").length > 2);

@@ -40,9 +40,9 @@ export function registerCerts(program: QuorateCommand): void {
       ) => {
         const { makeCertificates } = await import("../certificates.ts");
         await makeCertificates(dir, hosts, days);
-        const folders = hosts.map((names) => `${dir}/${names[0]}`).join(", ");
+        const directories = hosts.map((names) => `${dir}/${names[0]}`).join(", ");
         process.stdout.write(
-          `${dir}/ca.key signs certificates: keep it secret, and do not copy it to the members\n${folders}: one for each host\n${dir}/client: for clients\n`,
+          `${dir}/ca.key signs certificates: keep it secret, and do not copy it to the members\n${directories}: one for each host\n${dir}/client: for clients\n`,
         );
       },
     );

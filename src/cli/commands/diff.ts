@@ -32,7 +32,7 @@ Prints each key that differs, and exits with code 1 if there is one:
     )
     .examples("$ quorate diff --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, options: DiffOptions) => {
-      const { compareClusters, MAX_LISTED: LISTED_MAX } = await import("../diff.ts");
+      const { compareClusters, MAX_LISTED } = await import("../diff.ts");
       const compared = await withClusters(globals, options, (from, to, pairs) =>
         compareClusters(from, to, { ...pairs, settleMs: options.settle ?? SETTLE_MS }),
       );
@@ -45,7 +45,7 @@ Prints each key that differs, and exits with code 1 if there is one:
         for (const { key, difference } of found) {
           process.stdout.write(Buffer.concat([Buffer.from(`${MARKS[difference]} `), key, Buffer.from("\n")]));
         }
-        if (different > found.length) process.stdout.write(`... only the first ${LISTED_MAX} are listed\n`);
+        if (different > found.length) process.stdout.write(`... only the first ${MAX_LISTED} are listed\n`);
         const { missing, extra, value, lease } = counts;
         process.stdout.write(
           `--from: ${from.keys} keys, ${from.leased} with leases; --to: ${to.keys} keys, ${to.leased} with leases\n` +

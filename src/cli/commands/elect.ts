@@ -15,8 +15,8 @@ export function registerElect(program: QuorateCommand): void {
       // etcdctl's error messages.
       if (proposal === undefined && !listen) fail("badArguments", "no proposal argument but -l not set");
       if (proposal !== undefined && listen) fail("badArguments", "proposal given but -l is set");
-      const { campaign, observeLeader: listenTo } = await import("../hold-lock.ts");
-      if (proposal === undefined) await listenTo(globals, name);
+      const { campaign, observeLeader } = await import("../hold-lock.ts");
+      if (proposal === undefined) await observeLeader(globals, name);
       else await campaign(globals, name, proposal);
     });
 }

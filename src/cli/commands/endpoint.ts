@@ -36,7 +36,7 @@ export function registerEndpoint(program: QuorateCommand): void {
       );
       const { formatStatuses } = await import("../output.ts");
       process.stdout.write(formatStatuses(responses, globals));
-      if (globals.format !== "json" && responses.some(({ response: answer }) => answer.leader === undefined)) {
+      if (globals.format !== "json" && responses.some(({ response }) => response.leader === undefined)) {
         await withClient(
           globals,
           warnIfNoQuorum,
@@ -109,7 +109,7 @@ async function queryEndpoints<T>(
       ),
     endpoints,
   );
-  const responses = requested.filter((answer) => answer !== undefined);
+  const responses = requested.filter((response) => response !== undefined);
   return { responses, failed: endpoints.length - responses.length };
 }
 

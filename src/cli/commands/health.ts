@@ -14,7 +14,7 @@ export function registerTop(program: QuorateCommand): void {
     .option("-n, --count <times>", "print the table this many times, then exit", wholeNumber(1))
     .examples("$ quorate top", "$ quorate top -n 1")
     .run(async (globals, { count }: { readonly count?: number }) => {
-      const { runTop: follow } = await import("../health.ts");
-      await follow(globals, count ?? Infinity);
+      const { runTop } = await import("../health.ts");
+      await runTop(globals, count ?? Infinity);
     });
 }

@@ -65,13 +65,9 @@ export function registerServer(program: QuorateCommand): void {
       "    --listen-peer-urls ws://127.0.0.1:7407",
     )
     .action(async (options: Record<string, unknown>, self: Command) => {
-      const {
-        advertisedMembers: membersReached,
-        readClusterConfig,
-        readSecret,
-        resolveCluster,
-        startCommand,
-      } = await import("../config.ts");
+      const { advertisedMembers, readClusterConfig, readSecret, resolveCluster, startCommand } = await import(
+        "../config.ts"
+      );
       const settings = settingsOf(options);
       const file = settings.config === undefined ? undefined : readClusterConfig(settings.config);
       const cluster = file === undefined ? undefined : resolveCluster(settings, file);
@@ -116,7 +112,7 @@ export function registerServer(program: QuorateCommand): void {
         fail("badArguments", "--auto-tls and --cert-file are mutually exclusive");
       if (autoTls.members && given?.peerCertFile !== undefined)
         fail("badArguments", "--peer-auto-tls and --peer-cert-file are mutually exclusive");
-      const peers = initial ?? (cluster && membersReached(cluster.members));
+      const peers = initial ?? (cluster && advertisedMembers(cluster.members));
       // A listen address from a flag also overrides the advertise address from the configuration file.
       const advertiseClientUrl =
         advertised.advertiseClientUrls ?? (listenClientUrl === undefined ? own?.advertiseClientUrl : undefined);
@@ -135,9 +131,9 @@ export function registerServer(program: QuorateCommand): void {
       const ownDir = dir === undefined ? (own?.dir ?? resolve("quorate-data", name)) : resolve(dir);
       let tls = given;
       if (autoTls.clients || autoTls.members) {
-        const { autoTlsCertificates: ownCertificates } = await import("../certificates.ts");
+        const { autoTlsCertificates } = await import("../certificates.ts");
         const urls = [clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl].filter((url) => url !== undefined);
-        tls = { ...given, ...(await ownCertificates(ownDir, urls, autoTls)) };
+        tls = { ...given, ...(await autoTlsCertificates(ownDir, urls, autoTls)) };
       }
       const { username, password } = join === undefined ? {} : await connectionOf(globalsOf(self));
       const { runMember } = await import("../member.ts");

@@ -165,10 +165,10 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
     fail("badArguments", "--config and --initial-cluster are mutually exclusive");
   }
   if (config !== undefined) {
-    const { advertisedMembers: membersReached, readClusterConfig, resolveCluster } = await import("../config.ts");
+    const { advertisedMembers, readClusterConfig, resolveCluster } = await import("../config.ts");
     const whole = name === undefined ? dataDir : undefined;
     const cluster = resolveCluster({ config, clusterToken: token, dir: whole }, readClusterConfig(config));
-    const peers = membersReached(cluster.members);
+    const peers = advertisedMembers(cluster.members);
     const chosen = cluster.members.filter((member) => name === undefined || member.name === name);
     if (chosen.length === 0) {
       fail("badArguments", `${config} has no member "${name}" (it has ${peers.map((peer) => peer.name).join(", ")})`);

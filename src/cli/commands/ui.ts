@@ -35,9 +35,9 @@ certificates and the user through that port.`,
             },
           );
         };
-        const { serveUi: servePage } = await import("../ui/proxy.ts");
+        const { serveUi } = await import("../ui/proxy.ts");
         const credentials = { username, password, token };
-        const listener = await servePage({ endpoints, tls, port, dialTimeoutMs, login: credentials, tokenOf });
+        const listener = await serveUi({ endpoints, tls, port, dialTimeoutMs, login: credentials, tokenOf });
         process.stdout.write(`${listener.url.replace("ws:", "http:")}/ui/\n`);
         const { signal } = call;
         await new Promise<void>((resolve) => onceAborted(signal, resolve));

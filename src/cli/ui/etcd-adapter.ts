@@ -63,11 +63,11 @@ export class EtcdUiBackend implements SocketHost {
 
   /** Rejects if no endpoint responds. */
   static async open(options: EtcdUiBackendOptions): Promise<EtcdUiBackend> {
-    const page = new EtcdUiBackend(options);
-    const { memberId, clusterId } = await page.#anonymous.members.connect();
-    page.id = memberId;
-    page.clusterId = clusterId;
-    return page;
+    const backend = new EtcdUiBackend(options);
+    const { memberId, clusterId } = await backend.#anonymous.members.connect();
+    backend.id = memberId;
+    backend.clusterId = clusterId;
+    return backend;
   }
 
   leader(): LeaderChange {
@@ -89,13 +89,13 @@ export class EtcdUiBackend implements SocketHost {
     );
   }
 
-  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch {
+  watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch {
     let waiting: WatchRequest[] = [];
     let unread = 0;
     let isClosed = false;
     let stream: ReturnType<ClientChannel["watch"]> | undefined;
     const resume = (): void => {
-      if (!outlet.writable || unread === 0) return;
+      if (!sender.writable || unread === 0) return;
       stream?.consumed(unread);
       unread = 0;
     };
@@ -103,15 +103,15 @@ export class EtcdUiBackend implements SocketHost {
       const channel = await this.#connectionsOf(identity).members.connect();
       if (isClosed) return;
       const receive = (response: Parameters<WatchSender["send"]>[0], bytes: number): void => {
-        outlet.send(response);
+        sender.send(response);
         unread += bytes;
         resume();
       };
-      stream = channel.watch({ receive, ended: (error) => outlet.ended(error) }, options);
+      stream = channel.watch({ receive, ended: (error) => sender.ended(error) }, options);
       for (const request of waiting) stream.request(request);
       waiting = [];
     };
-    begin().catch((error: unknown) => isClosed || outlet.ended(asError(error)));
+    begin().catch((error: unknown) => isClosed || sender.ended(asError(error)));
     return {
       request: (request) => {
         if (request.kind === "observe") return;

@@ -423,7 +423,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     for (const key of ["alpha", "beta", "Bravo", "hotel", "tango"]) await client.put(key, "1");
     const page = await open(node, "keys");
     const tree = page.getByRole("tree");
-    const isAt = (name: string) => tree.locator(".at").getByText(name, { exact: true }).waitFor();
+    const isAt = (name: string) => tree.locator(".active").getByText(name, { exact: true }).waitFor();
     await page.getByRole("treeitem", { name: "alpha" }).waitFor();
     for (const [letter, name] of [
       ["b", "beta"],

@@ -68,7 +68,7 @@ describe("quorate doctor", () => {
     const { stdout: json } = await quorate(["doctor", "-w", "json"], { env });
     expect(JSON.parse(json)).toMatchObject({
       healthy: false,
-      findings: [{ id: "MemberDown", member: "n3" }],
+      issues: [{ id: "MemberDown", member: "n3" }],
     });
     expect((await quorate(["doctor", "-w", "table"], { env })).stdout).toMatch(/\| +warning \| +n3 \|/);
   });

@@ -518,7 +518,7 @@ describe("doctor", () => {
   test("json: one object for each", () => {
     const written = formatHealthIssues([full], [], { format: "json", hex: false });
     expect(written).toBe(
-      '{"healthy":false,"findings":[{"id":"DatabaseQuotaLowSpace","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
+      '{"healthy":false,"issues":[{"id":"DatabaseQuotaLowSpace","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
     );
   });
 });
