@@ -71,7 +71,7 @@ describe("quorate lock", () => {
     await new Election(session, "boss").campaign("node-1");
     for (const [words, said] of [
       ["lock jobs", `waiting: ${process.pid}@${hostname()} holds the lock\r\n`],
-      ["elect boss node-2", "waiting: node-1 leads\r\n"],
+      ["elect boss node-2", "waiting: node-1 is the leader\r\n"],
     ] as const) {
       const command = `exec '${process.execPath}' '${MAIN}' ${words} --endpoints ${endpoints}`;
       const terminal = spawn("script", ["--quiet", "--flush", "--command", command, "/dev/null"]);

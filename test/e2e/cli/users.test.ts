@@ -60,5 +60,5 @@ test("a command logs in with a token of another program, as etcdctl does", async
   const ran = await quorate(put, { env: { ETCDCTL_AUTH_JWT_TOKEN: token } });
   expect(ran).toMatchObject({ code: 0, stdout: "OK\n", stderr: "" });
   const twice = await quorate([...put, "--auth-jwt-token", token, "--user", "root:root"]);
-  expect(twice).toMatchObject({ code: 128, stderr: expect.stringContaining("either") });
+  expect(twice).toMatchObject({ code: 128, stderr: expect.stringContaining("mutually exclusive") });
 });
