@@ -1,5 +1,5 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
-import type { Argument } from "commander";
+import { type Argument, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
 import { formatOf } from "./formats.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
@@ -44,6 +44,16 @@ function argumentTerm(argument: Argument): string {
   return argument.required ? `<${name}>` : `[${name}]`;
 }
 
+/** The widest column of flags that leaves room for the longest environment variable in 80 columns. */
+const MAX_TERM_WIDTH = 36;
+
+/** Formats a line of help. A flag that is wider than its column gets a line of its own. */
+function formatItem(this: Help, term: string, termWidth: number, description: string, helper: Help): string {
+  const width = Math.min(termWidth, MAX_TERM_WIDTH);
+  const item = (first: string): string => Help.prototype.formatItem.call(this, first, width, description, helper);
+  return term.length <= width ? item(term) : `  ${term}\n${item("")}`;
+}
+
 /**
  * Loads only the command that `args` name, because loading all commands takes longer than a request. Help and unknown
  * commands need the whole table.
@@ -56,6 +66,7 @@ export async function buildProgram(args: readonly string[] = []): Promise<Quorat
     // Fit the help into 80 columns: descriptions wrap even in a narrow column, and command lists omit "[options]".
     .configureHelp({
       minWidthToWrap: 20,
+      formatItem,
       subcommandTerm: (command) =>
         [[command.name(), ...command.aliases()].join("|"), ...command.registeredArguments.map(argumentTerm)].join(" "),
     })
