@@ -16,7 +16,7 @@ export type Outcome = "rejected" | "unknown" | "applied";
  *    a read            rejected    rejected    rejected
  *    a write           rejected    unknown     applied
  */
-export function outcomeWithoutResponse(isReadOnly: boolean, request: "unsent" | "sent" | "answered"): Outcome {
+export function outcomeWithoutResponse(isReadOnly: boolean, request: "unsent" | "sent" | "responded"): Outcome {
   if (isReadOnly || request === "unsent") return "rejected";
   return request === "sent" ? "unknown" : "applied";
 }

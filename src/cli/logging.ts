@@ -9,12 +9,12 @@ type LevelName = keyof typeof COLOURS;
 
 /** Formats a pino line as `12:34:56.789 WARN n1 the message key=value`. */
 export function prettyLine(line: string, colour: boolean): string {
-  const { level, time, name, msg, err, finding, ...rest } = JSON.parse(line) as Record<string, unknown>;
+  const { level, time, name, msg, err, check, ...rest } = JSON.parse(line) as Record<string, unknown>;
   const label = String(level) as LevelName;
   const shown = label.toUpperCase().padEnd(5);
   const clock = new Date(time as string).toISOString().slice(11, 23);
   const facts =
-    finding === undefined
+    check === undefined
       ? Object.entries(rest).map(
           ([key, value]) => ` ${key}=${typeof value === "string" ? value : JSON.stringify(value)}`,
         )

@@ -466,18 +466,18 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
           if (isWrongMember(error)) rejectedBy = (rejectedBy ?? new Set()).add(channel);
           wasUnknown ||= operation !== undefined && StoreError.is(error) && error.outcome === "unknown";
           const rejections = rejectedBy?.size ?? 0;
-          let step: ReturnType<typeof nextStep> = "end";
+          let step: ReturnType<typeof nextStep> = "fail";
           if (operation !== undefined) step = nextStep(error, rejections, size, wasUnknown);
-          else if (mayRetry(request, error, rejections, size)) step = "again";
-          if (this.#closed) step = "end";
-          if (step === "end" && (await this.#findAnotherMember(request, error, deadline, signal))) {
+          else if (mayRetry(request, error, rejections, size)) step = "retry";
+          if (this.#closed) step = "fail";
+          if (step === "fail" && (await this.#findAnotherMember(request, error, deadline, signal))) {
             rejectedBy = undefined;
-            step = "again";
+            step = "retry";
           }
           if (StoreError.is(error, "CLIENT_SESSION_EXPIRED") && operation !== undefined)
             operation.registration.isExpired = true;
-          if (step === "end") throw error;
-          if (step === "anew") {
+          if (step === "fail") throw error;
+          if (step === "retryAsNew") {
             operation?.registration.complete(operation);
             operation = undefined;
           }

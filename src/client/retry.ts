@@ -83,18 +83,18 @@ export function isFinal(error: StoreError): boolean {
 }
 
 /**
- * The next step after a failed attempt of a write with a sequence number. "again": retry with the same number. "anew":
- * retry with a new number, which is safe only if the write certainly was not applied. "end": fail the call.
+ * The next step after a failed attempt of a write with a sequence number. "retry": retry with the same number. "retryAsNew":
+ * retry with a new number, which is safe only if the write certainly was not applied. "fail": fail the call.
  */
 export function nextStep(
   error: unknown,
   rejections: number,
   members: number,
   wasUnknown: boolean,
-): "again" | "anew" | "end" {
-  if (!StoreError.is(error) || isFinal(error)) return "end";
-  if (error.code === "CLIENT_SESSION_EXPIRED") return wasUnknown ? "end" : "anew";
-  return isRetryable(error, rejections, members) ? "again" : "end";
+): "retry" | "retryAsNew" | "fail" {
+  if (!StoreError.is(error) || isFinal(error)) return "fail";
+  if (error.code === "CLIENT_SESSION_EXPIRED") return wasUnknown ? "fail" : "retryAsNew";
+  return isRetryable(error, rejections, members) ? "retry" : "fail";
 }
 
 /**

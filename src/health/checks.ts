@@ -220,14 +220,14 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     action: "Give the member a faster disk, or one that it shares with nobody.",
     // On a busy machine, the measured latency includes more than the disk: the I/O thread waits for a CPU, and then the
     // result waits for the event loop. So subtract both delays.
-    find: each((now, limit) => now.slowFsyncsUs - 2 * now.eventLoopLagUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
+    find: each((now, limit) => now.medianFsyncP99Us - 2 * now.eventLoopLagUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
   },
   SlowWrites: {
     severity: "warning",
     limit: 0.1,
     text: "one write in a hundred takes more than 100 ms at {member}",
     action: "Compare the time of log writes (QuorateHighFsyncDurations) and the processor time of the members.",
-    find: each((now, limit) => now.slowWritesUs > limit * 1e6, "quorate top", false),
+    find: each((now, limit) => now.medianWriteP99Us > limit * 1e6, "quorate top", false),
   },
   EventLoopLag: {
     severity: "warning",
@@ -362,7 +362,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     action:
       "If only small values can be written, packets above a certain size get lost. Then give the network device a smaller MTU, as a tunnel on the way needs it.",
     hasNoAlert: true,
-    find: each((now, limit) => now.silentPeers > limit, "ip link set dev eth0 mtu 1280"),
+    find: each((now, limit) => now.stalledPeers > limit, "ip link set dev eth0 mtu 1280"),
   },
   TwoVoters: {
     severity: "warning",
@@ -448,10 +448,13 @@ export function agreeingQuorum(
 
 /** Whether two members have the same state. Undefined if they have no hash at the same index. */
 function isSame(one: Partial<Stats>, other: Partial<Stats>): boolean | undefined {
-  const compare = (index: "appliedIndex" | "markedIndex", hash: "stateHash" | "markedHash"): boolean | undefined =>
+  const compare = (
+    index: "appliedIndex" | "checkpointIndex",
+    hash: "stateHash" | "checkpointHash",
+  ): boolean | undefined =>
     // A member of another release may not report these stats. 0 means that the member has no hash yet.
     one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
-  return compare("appliedIndex", "stateHash") ?? compare("markedIndex", "markedHash");
+  return compare("appliedIndex", "stateHash") ?? compare("checkpointIndex", "checkpointHash");
 }
 
 /** `quorate cluster` runs all members on one machine, without systemd. */

@@ -52,7 +52,7 @@ export interface Sample {
   /** The number of connected peers. */
   readonly peersConnected: number;
   /** WAL writes that took longer than an election timeout. */
-  readonly slowDisk: number;
+  readonly fsyncStalls: number;
 }
 
 /**
@@ -68,10 +68,10 @@ export interface Trends {
    * The median of `writeP99Us` over the samples of the last five minutes that had writes. 0 if there are fewer than six
    * such samples.
    */
-  readonly slowWritesUs: number;
-  /** The median of `fsyncP99Us`, computed like `slowWritesUs`. */
-  readonly slowFsyncsUs: number;
-  /** The median of `eventLoopDelayP99Us`, computed like `slowWritesUs`. */
+  readonly medianWriteP99Us: number;
+  /** The median of `fsyncP99Us`, computed like `medianWriteP99Us`. */
+  readonly medianFsyncP99Us: number;
+  /** The median of `eventLoopDelayP99Us`, computed like `medianWriteP99Us`. */
   readonly eventLoopLagUs: number;
   /** Lease renewals in the last five minutes. */
   readonly leaseRenewals5m: number;
@@ -97,15 +97,15 @@ export interface Stats extends Sample, Trends {
    * A checkpoint at which busy members can be compared: an index that they share for a while, and `stateHash` at that
    * index. 0 until there is one.
    */
-  readonly markedIndex: number;
-  readonly markedHash: number;
+  readonly checkpointIndex: number;
+  readonly checkpointHash: number;
   readonly compactRevision: number;
   /** The limit for `dbSizeInUseBytes`; 0 if there is none. */
   readonly quotaBackendBytes: number;
   /** The limit for `indexBytes`; 0 if there is none. */
   readonly indexQuotaBytes: number;
   /** The number of peers whose connections to this member repeatedly stall soon after they open. */
-  readonly silentPeers: number;
+  readonly stalledPeers: number;
   /** 1 if the member has had no leader for a few election timeouts. */
   readonly isLeaderless: number;
   /** 1 if the member is out of space, so that the cluster rejects writes. */
@@ -161,10 +161,10 @@ export function withNames(names: readonly string[], values: readonly number[]): 
 
 /** Converts the arrays of numbers in a response to objects with named fields. */
 export function decodeMemberStats({ members }: StatsResult): MemberStats[] {
-  return members.map(({ figures, now, samples, ...rest }) => ({
+  return members.map(({ names, now, samples, ...rest }) => ({
     ...rest,
-    now: now.length === 0 ? undefined : withNames(figures, now),
-    samples: samples.map((sample) => withNames(figures, sample)),
+    now: now.length === 0 ? undefined : withNames(names, now),
+    samples: samples.map((sample) => withNames(names, sample)),
   }));
 }
 
@@ -185,8 +185,8 @@ export function trendsOf(oldest: Sample | undefined, recent: readonly Sample[]):
   return {
     leaderChanges1h: since(oldest, "leaderChanges"),
     revisionMinuteAgo: recent.at(-MINUTE - 1)?.revision ?? 0,
-    slowWritesUs: median("writeP99Us"),
-    slowFsyncsUs: median("fsyncP99Us"),
+    medianWriteP99Us: median("writeP99Us"),
+    medianFsyncP99Us: median("fsyncP99Us"),
     eventLoopLagUs: median("eventLoopDelayP99Us"),
     leaseRenewals5m: since(recent[0], "leasesRenewed"),
     leaseRenewalFailures5m: isLasting ? since(recent[0], "leaseRenewalsFailed") : 0,

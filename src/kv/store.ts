@@ -110,7 +110,7 @@ export class Store {
   }
 
   /** The memory used by the key index. Too slow to compute for each request. */
-  get keyBytes(): number {
+  get indexBytes(): number {
     return this.keys.memoryBytes;
   }
 

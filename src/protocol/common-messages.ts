@@ -110,7 +110,7 @@ export const stats: Field<WireStats> = tuple<WireStats>({
   version: text,
   leader: optional(member),
   clockAheadMs: integer,
-  figures: listOf(text),
+  names: listOf(text),
   now: listOf(integer),
   samples: listOf(listOf(integer)),
   peers: listOf(tuple<PeerStats>({ id: member, isConnected: boolean, index: count })),

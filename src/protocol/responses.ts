@@ -210,9 +210,9 @@ export interface WireStats {
   readonly version: string;
   readonly leader?: MemberId | undefined;
   readonly clockAheadMs: number;
-  readonly figures: readonly string[];
+  readonly names: readonly string[];
   readonly now: readonly number[];
-  /** Each sample has values only for the first names in `figures`. */
+  /** Each sample has values only for a prefix of `names`. */
   readonly samples: readonly (readonly number[])[];
   readonly peers: readonly PeerStats[];
   /** The command that users type in place of `quorate`. Sent only by members that no other machine can reach. */

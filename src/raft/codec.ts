@@ -26,7 +26,7 @@ const KINDS: readonly Message["kind"][] = [
   "installSnapshot",
   "timeoutNow",
   "forwardPropose",
-  "proposeRefused",
+  "proposeRejected",
   "forwardRead",
   "readResponse",
 ];
@@ -186,7 +186,7 @@ export function writeMessage(w: ByteWriter, message: Message): void {
         w.bytes(data);
       }
       break;
-    case "proposeRefused":
+    case "proposeRejected":
       w.choice(REASONS, message.reason);
       w.u32(message.refs.length);
       for (const ref of message.refs) w.counter(ref);
@@ -288,7 +288,7 @@ function readMessage(r: ByteReader, kind: Message["kind"]): Message {
       }
       return { kind, proposals };
     }
-    case "proposeRefused": {
+    case "proposeRejected": {
       const reason = r.choice(REASONS, "reason");
       const refs: number[] = [];
       for (let left = r.count(8); left > 0; left--) refs.push(r.counter());

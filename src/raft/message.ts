@@ -77,7 +77,7 @@ export interface ForwardPropose {
 }
 /** These proposals were rejected: they are in no log and will never be applied. */
 interface ProposeRejected {
-  readonly kind: "proposeRefused";
+  readonly kind: "proposeRejected";
   readonly refs: readonly number[];
   readonly reason: DropReason;
 }

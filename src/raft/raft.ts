@@ -110,7 +110,7 @@ export class Raft {
       case "forwardPropose":
         this.#handleForwarded(from, message);
         return;
-      case "proposeRefused":
+      case "proposeRejected":
         for (const ref of message.refs) core.dropped.push({ ref, reason: message.reason });
         return;
       case "forwardRead":
@@ -243,7 +243,7 @@ export class Raft {
       if (refs === undefined) rejected.set(result, [ref]);
       else refs.push(ref);
     }
-    for (const [reason, refs] of rejected) core.send(from, { kind: "proposeRefused", refs, reason });
+    for (const [reason, refs] of rejected) core.send(from, { kind: "proposeRejected", refs, reason });
   }
 
   /** Returns the id of the new entry, or why the proposal was dropped (U1 to U3). */
@@ -526,4 +526,4 @@ export class Raft {
   }
 }
 
-type TermlessKind = "forwardPropose" | "proposeRefused" | "forwardRead" | "readResponse";
+type TermlessKind = "forwardPropose" | "proposeRejected" | "forwardRead" | "readResponse";

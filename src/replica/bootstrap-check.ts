@@ -108,10 +108,10 @@ class BootstrapCheck {
     switch (step.kind) {
       case "wait":
         break;
-      case "ask":
+      case "query":
         void this.#requestMembers(step.url);
         break;
-      case "refuse":
+      case "fail":
         this.#settled.reject(step.error);
         break;
       default:
@@ -148,7 +148,7 @@ async function requestMemberList(
     return { clusterId: header.clusterId, members: result.members };
   } finally {
     timer.cancel();
-    connection.close("answered");
+    connection.close("done");
   }
 }
 

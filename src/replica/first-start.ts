@@ -14,12 +14,12 @@ import type { Hello } from "./hello.ts";
 export type FirstStartStep =
   | { readonly kind: "wait" }
   /** Request the member list of the running cluster from the member at this address. Then call `onMemberList` or `onMemberListError`. */
-  | { readonly kind: "ask"; readonly url: string }
+  | { readonly kind: "query"; readonly url: string }
   /** Start with this state. */
   | { readonly kind: "begin"; readonly initial: InitialState }
   /** The running cluster has another initial state for this member. Check it like the first one. */
   | { readonly kind: "checkAgain"; readonly initial: InitialState }
-  | { readonly kind: "refuse"; readonly error: StoreError };
+  | { readonly kind: "fail"; readonly error: StoreError };
 
 const WAIT: FirstStartStep = { kind: "wait" };
 
@@ -104,7 +104,7 @@ export class FirstStart {
   #requestMembers(url: string, rejection?: StoreError): FirstStartStep {
     if (this.#pendingRequest !== undefined) return WAIT;
     this.#pendingRequest = { rejection };
-    return { kind: "ask", url };
+    return { kind: "query", url };
   }
 
   onMemberList(clusterId: ClusterId, members: readonly Member[]): FirstStartStep {
@@ -127,8 +127,8 @@ export class FirstStart {
     this.#pendingRequest = undefined;
     // The peer is also waiting, has stopped, or has no leader. Retry after the next rejection or `recheck`.
     const isRetryable = error.status === "UNAVAILABLE" || error.status === "RESOURCE_EXHAUSTED";
-    if (!isRetryable) return { kind: "refuse", error };
-    return this.#dataLostError === undefined ? WAIT : { kind: "refuse", error: this.#dataLostError };
+    if (!isRetryable) return { kind: "fail", error };
+    return this.#dataLostError === undefined ? WAIT : { kind: "fail", error: this.#dataLostError };
   }
 }
 

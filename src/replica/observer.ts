@@ -41,7 +41,7 @@ export interface ReplicaMetrics {
   /** The first index in the log. */
   readonly firstIndex: number;
   /** WAL writes that took longer than an election timeout. */
-  readonly slowDisk: number;
+  readonly fsyncStalls: number;
   readonly snapshotsSent: number;
   readonly peersConnected: number;
   readonly peersKnown: number;

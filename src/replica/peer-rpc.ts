@@ -146,7 +146,7 @@ export class PeerCalls {
     // The response could not be queued: too many bytes wait for that member, or the response is larger than it accepts.
     // A short error may still fit.
     const rejection = new StoreError("TOO_MANY_REQUESTS", {
-      outcome: outcomeWithoutResponse(isReadOnly, "answered"),
+      outcome: outcomeWithoutResponse(isReadOnly, "responded"),
       message: `quorate: an answer of ${response.length} bytes could not be sent to the member that requested it`,
     });
     this.#reply(from, call, ERROR, encodeError(rejection));

@@ -274,7 +274,7 @@ export class Replica {
       dbSizeInUseBytes: this.#state.recordBytes,
       stateUnflushedBytes: this.#state.unflushedBytes,
       firstIndex: base.index + 1,
-      slowDisk: this.#driver.slowWrites,
+      fsyncStalls: this.#driver.slowWrites,
       snapshotsSent: this.#catchUp.sent,
       peersConnected: others.filter(({ id }) => this.#mesh?.connected(id) === true).length,
       peersKnown: others.length,
@@ -657,7 +657,7 @@ export class Replica {
     return encodeEnvelope({
       ...{ proposer: this.id, incarnation: this.incarnation, ref: 0 },
       ...{ clientId: 0, sequence: 0, lowestUnacknowledged: 0, user: SYSTEM_USER },
-      command: { kind: "clusterBegin", id: clusterId(randomId(this.#world.random)), members },
+      command: { kind: "clusterBootstrap", id: clusterId(randomId(this.#world.random)), members },
     });
   }
 
@@ -670,7 +670,7 @@ export class Replica {
       onApplied: (applied, entry, change) => {
         // First the Raft core: from here on, it must count votes by the new configuration.
         if (entry.kind === "confChange") this.#membership.applied(entry, change);
-        else if (applied.envelope?.command.kind === "clusterBegin") this.#membership.updatePeers();
+        else if (applied.envelope?.command.kind === "clusterBootstrap") this.#membership.updatePeers();
         // Then the caller that waits for this request.
         this.#proposals.applied(applied);
         // Then the callers whose entries a newer term has overwritten.

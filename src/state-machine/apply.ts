@@ -98,7 +98,7 @@ export function startCommand(
       context.clientSessions.register(index, user, clientId);
       return { result: { kind: "register", clientId } };
     }
-    case "clusterBegin":
+    case "clusterBootstrap":
       context.bootstrap(command.id, command.members ?? []);
       return { result: { kind: "members", members: members.list() } };
     case "clientExpire":

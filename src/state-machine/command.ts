@@ -81,7 +81,7 @@ interface Commands extends MembershipCommands, UsersCommands {
    * members agree on one id, and a cluster that bootstraps again without data has another one. If the cluster has an
    * id, the command is a no-op.
    */
-  clusterBegin: {
+  clusterBootstrap: {
     id: ClusterId;
     /**
      * The leader's list of the initial members. Each initial member starts with the list from its own options, which
@@ -167,7 +167,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   authEnable: [111, { signingKey: bytes }],
   userAdd: [112, password],
   userChangePassword: [113, password],
-  clusterBegin: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
+  clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
 });
 
 /** A command, with the pending call that waits for it, and the client and user that sent it. */

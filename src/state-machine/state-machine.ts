@@ -141,7 +141,7 @@ export interface StateMachineMetrics extends Readonly<OperationCounts> {
   /** Keys that exist now. */
   readonly keys: number;
   /** Memory of all keys, including deleted ones until a compaction removes them. */
-  readonly keyBytes: number;
+  readonly indexBytes: number;
   /** Leases that exist now. */
   readonly leases: number;
   readonly clientSessions: ClientSessionMetrics;
@@ -403,8 +403,8 @@ export class StateMachine {
   hashCheckpoint: { readonly index: number; readonly hash: string } | undefined;
 
   get metrics(): StateMachineMetrics {
-    const { liveKeys: keys, keyBytes } = this.store;
-    return { keys, keyBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
+    const { liveKeys: keys, indexBytes } = this.store;
+    return { keys, indexBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
   }
 
   /** Sorted by id, ascending. */

@@ -28,5 +28,5 @@ export function tooNew(what: string, version: number, known: number): StoreError
 export function asCorruption(error: unknown, corrupt: typeof walCorrupt, where: string): unknown {
   if (!StoreError.is(error, "DISK_FAILED")) return error;
   const reason = error.details.reason;
-  return reason === "missing" || reason === "damaged" ? corrupt(`${where}: ${error.message}`, {}, error) : error;
+  return reason === "missing" || reason === "corrupt" ? corrupt(`${where}: ${error.message}`, {}, error) : error;
 }

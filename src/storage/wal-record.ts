@@ -51,7 +51,7 @@ export interface WalRecord {
 export type DecodedRecord =
   | { readonly kind: "record"; readonly record: WalRecord; readonly crc: number; readonly previousCrc: number }
   | { readonly kind: "newer"; readonly version: number }
-  | { readonly kind: "damaged"; readonly why: string };
+  | { readonly kind: "corrupt"; readonly why: string };
 
 const FLAG = { vote: 1, truncate: 2, install: 4, seenMembers: 8 } as const;
 const ALL_FLAGS = 15;
@@ -160,22 +160,22 @@ export function encodeRecord(
 }
 
 /**
- * Decodes and verifies a record. For corrupt or random bytes it returns the kind "damaged". The entries' data are views
+ * Decodes and verifies a record. For corrupt or random bytes it returns the kind "corrupt". The entries' data are views
  * of `bytes`.
  */
 export function decodeRecord(key: Uint8Array, bytes: Uint8Array, checksum: Checksum): DecodedRecord {
-  if (bytes.length < 12) return { kind: "damaged", why: "it is too short" };
+  if (bytes.length < 12) return { kind: "corrupt", why: "it is too short" };
   const crc = get32(bytes, 0);
   const previousCrc = get32(bytes, 8);
   if (checksum(bytes.subarray(4), checksum(key, previousCrc)) !== crc) {
-    return { kind: "damaged", why: "its checksum does not match" };
+    return { kind: "corrupt", why: "its checksum does not match" };
   }
   const version = bytes[4]!;
   if (version > RECORD_VERSION) return { kind: "newer", version };
   try {
     return { kind: "record", record: readRecord(new ByteReader(bytes, 4)), crc, previousCrc };
   } catch (error) {
-    return { kind: "damaged", why: messageOf(error) };
+    return { kind: "corrupt", why: messageOf(error) };
   }
 }
 

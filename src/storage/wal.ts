@@ -397,7 +397,7 @@ function decodeOrThrow(key: Uint8Array, value: Uint8Array, checksum: Checksum): 
       return { number, record: found.record, crc: found.crc, previousCrc: found.previousCrc };
     case "newer":
       throw tooNew(`record ${number} of wal`, found.version, RECORD_VERSION);
-    case "damaged":
+    case "corrupt":
       throw walCorrupt(`record ${number}: ${found.why}`, { record: number });
   }
 }

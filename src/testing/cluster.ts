@@ -190,7 +190,7 @@ export class SimulatedCluster implements FaultControls {
     host.kill(mode);
     server?.kill();
     // Record the id, because `checkSerializable` compares it with the ids in the responses.
-    this.#note("stop", this.#ids.get(name) ?? "", `${name}, power ${mode}`);
+    this.#note("stop", this.#ids.get(name) ?? "", `${name}, crash mode: ${mode}`);
   }
 
   /**

@@ -30,15 +30,15 @@ export const FAULT_KINDS = [
   "reordering",
   "slow links",
   "kill",
-  "power cut",
-  "power cut of all",
+  "power loss",
+  "power loss of all",
   "disk stall",
   "pause",
   "leadership transfer",
   "bridge",
   "flapping links",
   "kill of several",
-  "torn batch",
+  "torn write",
   "bit flip",
   "disk full",
   "fast clock",
@@ -51,10 +51,10 @@ export const FAULT_KINDS = [
   "leader isolation",
 ] as const;
 /**
- * "sleeping leader" is injected only if `kinds` names it. Adding it to `FAULT_KINDS` would change the runs of all
+ * "leader pause" is injected only if `kinds` names it. Adding it to `FAULT_KINDS` would change the runs of all
  * existing seeds.
  */
-export type FaultKind = (typeof FAULT_KINDS)[number] | "sleeping leader";
+export type FaultKind = (typeof FAULT_KINDS)[number] | "leader pause";
 
 /** The probabilities that a message is lost, duplicated or reordered, and its delay. */
 export interface LinkFaults {
@@ -167,7 +167,7 @@ export class Nemesis {
   constructor(options: NemesisOptions) {
     check(OPTIONS, options, "", "BAD_CONFIG");
     this.#options = options;
-    const known: readonly string[] = [...FAULT_KINDS, "sleeping leader", ...Object.keys(options.custom ?? {})];
+    const known: readonly string[] = [...FAULT_KINDS, "leader pause", ...Object.keys(options.custom ?? {})];
     const unknown = options.kinds?.find((kind) => !known.includes(kind));
     if (unknown !== undefined) {
       throw badConfig(`there is no fault "${unknown}"`);
@@ -289,10 +289,10 @@ export class Nemesis {
         return strike(intensity.toFixed(3), () => controls.setLinkFaults(trouble), heal, { ended: "" });
       }
       case "kill":
-      case "power cut":
-      case "torn batch": {
-        const mode = ({ kill: "process", "power cut": "power loss", "torn batch": "torn write" } as const)[kind];
-        const ms = kind === "torn batch" ? durationMs / 4 : durationMs;
+      case "power loss":
+      case "torn write": {
+        const mode = kind === "kill" ? "process" : kind;
+        const ms = kind === "torn write" ? durationMs / 4 : durationMs;
         return strike(
           name,
           () => controls.kill(name, mode),
@@ -300,7 +300,7 @@ export class Nemesis {
           { ms },
         );
       }
-      case "power cut of all": {
+      case "power loss of all": {
         begin("");
         for (const each of controls.names) controls.kill(each, "power loss");
         for (const each of controls.names) {
@@ -322,7 +322,7 @@ export class Nemesis {
         const leader = controls.leader ?? name;
         return strike(leader, () => partitionBetween([leader], others(leader)), heal, { ms: 1_500 + durationMs / 2 });
       }
-      case "sleeping leader": {
+      case "leader pause": {
         // The leader is paused while the others replace it. It resumes while still partitioned, and believes that it is
         // the leader. It must not serve the reads that it received before, because they would be stale.
         const leader = controls.leader ?? name;

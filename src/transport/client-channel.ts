@@ -501,7 +501,7 @@ class SocketChannel implements ClientChannel {
     } else {
       // The server responded without an error, so a write was applied.
       error = new StoreError("RESPONSE_TOO_LARGE", {
-        outcome: outcomeWithoutResponse(pending.changesNothing, "answered"),
+        outcome: outcomeWithoutResponse(pending.changesNothing, "responded"),
         details: { bytes, maxReceiveBytes: pending.more },
       });
     }

@@ -14,7 +14,7 @@
  * Each proof covers both nonces, both ids and the side that gives it, so it cannot be replayed. "ready" means that this
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
- * A stream (`openStream`) and a one-off query (`ask`, the purpose "question") have no hellos. A member without data
+ * A stream (`openStream`) and a one-off query (`ask`, the purpose "query") have no hellos. A member without data
  * sends a query to learn its own id, so the ids in its frames are ignored.
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
@@ -52,7 +52,7 @@ const PROOF = 32;
 const NONCE = 16;
 
 /** The order is part of the protocol. */
-const PURPOSES = ["messages", "stream", "question", "asked stream"] as const;
+const PURPOSES = ["messages", "stream", "query", "requested stream"] as const;
 export type Purpose = (typeof PURPOSES)[number];
 
 export interface PeerIdentity {
@@ -276,7 +276,7 @@ export class Handshake {
     if (this.#isForMessages && theirs !== self.clusterId && this.#o.otherCluster?.isWanted() === true) {
       this.#mismatch = this.#otherCluster(theirs);
       respondsAs = { id: memberId(view.getBigUint64(HEAD + 18)), clusterId: theirs };
-    } else if (purpose !== "question") {
+    } else if (purpose !== "query") {
       this.#checkCluster(theirs);
       const to = memberId(view.getBigUint64(HEAD + 18));
       if (to !== self.id) {
@@ -307,9 +307,9 @@ export class Handshake {
 
   #readChallenge(frame: Uint8Array, view: DataView): void {
     requireLength(frame, HEAD + 45);
-    if (this.#purpose !== "question") this.#checkCluster(clusterId(view.getBigUint64(HEAD + 1)));
+    if (this.#purpose !== "query") this.#checkCluster(clusterId(view.getBigUint64(HEAD + 1)));
     const from = memberId(view.getBigUint64(HEAD + 9));
-    if (this.#purpose !== "question" && from !== this.#target) {
+    if (this.#purpose !== "query" && from !== this.#target) {
       throw new StoreError("MEMBER_MISMATCH", {
         message: `member ${formatId(from)} answers, not ${formatId(this.#target!)}`,
       });

@@ -376,7 +376,7 @@ export class PeerMesh {
   #openRequestedStream({ id, urls, nextUrl }: KnownPeer): void {
     const take = (_proven: Peer, connection: Connection): void => this.#takeStream(id, connection);
     // If this fails, the peer retries.
-    if (urls[nextUrl] !== undefined) this.#connect(id, urls[nextUrl], "asked stream", take, () => {});
+    if (urls[nextUrl] !== undefined) this.#connect(id, urls[nextUrl], "requested stream", take, () => {});
   }
 
   /**
@@ -385,7 +385,7 @@ export class PeerMesh {
    */
   openQuery(url: string): Promise<Connection> {
     return new Promise((resolve, reject) =>
-      this.#connect(UNKNOWN_MEMBER, url, "question", (_proven, connection) => resolve(connection), reject),
+      this.#connect(UNKNOWN_MEMBER, url, "query", (_proven, connection) => resolve(connection), reject),
     );
   }
 
@@ -519,7 +519,7 @@ export class PeerMesh {
         end();
         if (proven.purpose === "messages") this.#install(proven, connection, proven.id < this.#o.self.id);
         else if (proven.purpose === "stream") this.#takeStream(proven.id, connection);
-        else if (proven.purpose === "asked stream") this.#takeRequestedStream(proven.id, connection);
+        else if (proven.purpose === "requested stream") this.#takeRequestedStream(proven.id, connection);
         else if (this.#o.onQuery !== undefined) this.#o.onQuery(connection);
         else release(connection, "UNAVAILABLE: this member is itself waiting for the others");
       },
@@ -552,7 +552,7 @@ export class PeerMesh {
    * with the smaller id has dialled wins. If it dialled both or neither, the newer one wins.
    */
   #rejectionOf(proven: Peer, regular: boolean): StoreError | undefined {
-    if (proven.purpose === "question") return undefined;
+    if (proven.purpose === "query") return undefined;
     const peer = this.#peers.get(proven.id);
     if (peer === undefined) {
       if (this.#o.isRemoved?.(proven.id) === true) {

@@ -403,11 +403,11 @@ export class FirstStartModel implements Model {
     const { next: state, out } = this.#starts.step(check.state, nameOf(input), () => input);
     const { step, mayBegin } = out;
     let asks = input.kind === "told" || input.kind === "onMemberListError" ? undefined : check.asks;
-    if (step.kind === "ask") asks = machineAt([step.url]);
+    if (step.kind === "query") asks = machineAt([step.url]);
     const hasDecided = mayBegin && (phase === "begins" || step.kind === "begin");
     all[i] = { ...machine, phase: hasDecided ? "begins" : "checks", check: { ...check, state, asks } };
     if (step.kind === "checkAgain" && !hasDecided) this.#check(all, i, step.initial);
-    if (step.kind !== "refuse") return;
+    if (step.kind !== "fail") return;
     const { removed } = this.#logs.all[world[LOG]!]!.at(-1)!;
     if (lives === 0 && !removed.includes(check.initial.memberId))
       throw new Error(`start-refused: ${NAMES[i]} has never had data, and hears: ${step.error.message}`);

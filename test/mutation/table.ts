@@ -44,7 +44,7 @@ const property = (name: PropertyName, id: string, what: string, ...edits: Edit[]
   probe: { kind: "property", name },
 });
 
-const CRASHES: readonly FaultKind[] = ["kill", "power cut", "power cut of all", "torn batch", "kill of several"];
+const CRASHES: readonly FaultKind[] = ["kill", "power loss", "power loss of all", "torn write", "kill of several"];
 const PARTED: readonly FaultKind[] = ["partition", "one-way partition", "pause", "kill", "leadership transfer"];
 
 const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
@@ -66,7 +66,7 @@ const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES }
 const SLEEPERS: Probe = {
   kind: "sim",
   seeds: [94, 58, 123, ...Array.from({ length: 150 }, (_, i) => i + 1)],
-  options: { nodes: 3, seconds: 60, workload: "leases", clients: 10, faults: ["sleeping leader"], meanPauseMs: 1_000 },
+  options: { nodes: 3, seconds: 60, workload: "leases", clients: 10, faults: ["leader pause"], meanPauseMs: 1_000 },
 };
 const WATCHES = sim(8, { seconds: 20, workload: "watches", faults: ["kill", "partition", "compaction"] });
 const WATCHES_QUIET = sim(3, {
@@ -1021,7 +1021,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "x-new-number",
     what: "a write that may have been applied gets a new number once the cluster has forgotten the client",
-    edits: [{ in: "nextStep", find: 'wasUnknown ? "end" : "anew"', replace: '"anew"' }],
+    edits: [{ in: "nextStep", find: 'wasUnknown ? "fail" : "retryAsNew"', replace: '"retryAsNew"' }],
     probe: ONCE,
   },
   {

@@ -207,7 +207,7 @@ const leaseDetails = fc.record(
   { id: lease, ttl: int, grantedTtl: int, keys: count, key: bytes },
   { requiredKeys: ["id", "ttl", "grantedTtl", "keys"] },
 );
-const figures = fc.array(int, { maxLength: 5 });
+const statValues = fc.array(int, { maxLength: 5 });
 const stats = fc.record(
   {
     ...{
@@ -216,12 +216,12 @@ const stats = fc.record(
       version: fc.string(),
       leader: member,
       clockAheadMs: int,
-      figures: urls,
+      names: urls,
     },
-    ...{ now: figures, samples: fc.array(figures, { maxLength: 3 }) },
+    ...{ now: statValues, samples: fc.array(statValues, { maxLength: 3 }) },
     peers: fc.array(fc.record({ id: member, isConnected: fc.boolean(), index: count }), { maxLength: 3 }),
   },
-  { requiredKeys: ["member", "version", "clockAheadMs", "figures", "now", "samples", "peers"] },
+  { requiredKeys: ["member", "version", "clockAheadMs", "names", "now", "samples", "peers"] },
 );
 const childEntry = fc.record({ key: bytes, isFolder: fc.boolean(), count, modRevision: at });
 const result: fc.Arbitrary<Result> = fc.oneof(

@@ -196,7 +196,7 @@ export class EtcdUiBackend implements SocketHost {
         const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_TIMEOUT_MS });
         return statsOf(member, result, this.clock.wallNow());
       } catch (error) {
-        const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
+        const none = { version: "", clockAheadMs: 0, names: [], now: [], samples: [], peers: [] };
         return { member, error: messageOf(error), ...none };
       }
     });
@@ -221,7 +221,7 @@ function statsOf(member: Member, status: StatusResult, time: number): WireStats 
     quotaBackendBytes: status.dbSizeQuota,
   };
   const [names, now] = [Object.keys(figures), Object.values(figures)];
-  return { member, version, leader, clockAheadMs: 0, figures: names, now, samples: [], peers: [] };
+  return { member, version, leader, clockAheadMs: 0, names, now, samples: [], peers: [] };
 }
 
 const asError = (error: unknown): StoreError =>

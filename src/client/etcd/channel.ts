@@ -111,7 +111,7 @@ class EtcdChannel implements ClientChannel {
     this.#liveness = new Liveness({
       ...options,
       ping: () => caller.ping(),
-      awaits: () => (this.#pending.size > 0 ? "answers" : this.#watches.size > 0 ? "events" : "nothing"),
+      awaits: () => (this.#pending.size > 0 ? "responses" : this.#watches.size > 0 ? "events" : "nothing"),
       lost: () => {
         this.#finish("CONNECTION_LOST", "quorate: the connection was lost: the server is silent");
         caller.close();

@@ -22,7 +22,7 @@ export interface LivenessOptions {
   readonly keepAliveTimeMs?: number | undefined;
   readonly keepAliveTimeoutMs?: number | undefined;
   readonly ping: () => Promise<void>;
-  readonly awaits: () => "answers" | "events" | "nothing";
+  readonly awaits: () => "responses" | "events" | "nothing";
   readonly lost: () => void;
 }
 
@@ -87,7 +87,7 @@ export class Liveness {
     }
     const now = clock.now();
     if (now - this.#pingedAt < MIN_PING_INTERVAL_MS) return;
-    const silentMs = awaited === "answers" ? Math.min(keepAliveTimeMs, WATCH_IDLE_MS) : WATCH_IDLE_MS;
+    const silentMs = awaited === "responses" ? Math.min(keepAliveTimeMs, WATCH_IDLE_MS) : WATCH_IDLE_MS;
     if (this.#isSuspect) void this.#ping(keepAliveTimeoutMs / 3);
     else if (now - this.#lastActivityAt >= silentMs) void this.#ping(keepAliveTimeoutMs);
   }

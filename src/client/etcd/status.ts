@@ -21,7 +21,7 @@ export function errorOfCall(status: number, fields: Headers): StoreError | undef
  * thrown out of that callback crashes the process.
  */
 export function undecodableResponse(error: unknown, isRead: boolean): StoreError {
-  const outcome = outcomeWithoutResponse(isRead, "answered");
+  const outcome = outcomeWithoutResponse(isRead, "responded");
   if (error instanceof GrpcError && error.code === GRPC.RESOURCE_EXHAUSTED) {
     return new StoreError("RESPONSE_TOO_LARGE", { outcome, cause: error });
   }

@@ -115,7 +115,7 @@ async function openLock(open: OpenLock, path: string, multithreading: boolean): 
         throw inUse(multithreading ? otherProcess("another process") : OPEN_IN_THIS_PROCESS, error);
       }
       // Windows reports a missing file in the user's language, so there any failure may be corruption.
-      const isCorrupt = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "damaged");
+      const isCorrupt = StoreError.is(error, "DISK_FAILED") && (isWindows || error.details.reason === "corrupt");
       if (!isCorrupt || attempt === ATTEMPTS) throw error;
       // A power loss may have corrupted this database. Recreate it, but keep the file that others may have locked.
       for (const name of await readdir(path)) {

@@ -109,7 +109,7 @@ const ACCESS_ADVICE = isWindows
   : "Root can give the data directory to the member's user, with `chown -R`";
 
 /**
- * `details.reason` of a new `DISK_FAILED` is "damaged" or "failed". LevelDB passes on only the OS error message, and
+ * `details.reason` of a new `DISK_FAILED` is "corrupt" or "failed". LevelDB passes on only the OS error message, and
  * Windows localizes it. An error in a language other than English counts as "failed".
  */
 function diskError(error: unknown, what: string, path: string): StoreError {
@@ -152,7 +152,7 @@ function diskError(error: unknown, what: string, path: string): StoreError {
     cause: error,
     outcome: "unknown",
     message: `quorate: ${what} ${path} failed: ${text.trim()}${advice}`,
-    details: { path, reason: isCorrupt ? "damaged" : "failed" },
+    details: { path, reason: isCorrupt ? "corrupt" : "failed" },
   });
 }
 
@@ -562,7 +562,7 @@ export class NodeDisk implements Disk {
         if (corruption !== undefined) {
           throw new StoreError("DISK_FAILED", {
             message: `quorate: ${path} is damaged: ${corruption}`,
-            details: { path, reason: "damaged" },
+            details: { path, reason: "corrupt" },
           });
         }
       }

@@ -33,7 +33,7 @@ export class GrpcError extends Error {
 
   constructor(code: number, message: string) {
     super(message);
-    this.name = "Refusal";
+    this.name = "GrpcError";
     this.code = code;
   }
 }

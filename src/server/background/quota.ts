@@ -70,7 +70,7 @@ export class QuotaEnforcer implements ReplicaObserver {
     this.#keyQuota = this.#quota === Infinity ? Infinity : Math.floor(memoryBytes * KEYS_SHARE);
     if (this.#quota > LARGE_BYTES && this.#quota !== Infinity) {
       log.warn(
-        { quotaBackendBytes, most: LARGE_BYTES },
+        { quotaBackendBytes, recommendedMax: LARGE_BYTES },
         "the quota is larger than recommended: restarts and snapshots take long",
       );
     }
@@ -126,7 +126,7 @@ export class QuotaEnforcer implements ReplicaObserver {
       {
         usedBytes,
         quotaBackendBytes: this.quotaBackendBytes,
-        keyBytes: machine.metrics.keyBytes,
+        indexBytes: machine.metrics.indexBytes,
         indexQuotaBytes: this.indexQuotaBytes,
       },
       "out of space: writes are refused",
@@ -136,17 +136,17 @@ export class QuotaEnforcer implements ReplicaObserver {
 
   #check(): void {
     const { usedBytes, machine } = this.#o.replica;
-    const { keyBytes } = machine.metrics;
+    const { indexBytes } = machine.metrics;
     // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has cleared the
     // alarm, this one write is needed: a compaction removes deleted keys only after a later revision.
-    this.#isIndexFull = keyBytes >= this.#keyQuota;
-    if (this.isFull && usedBytes <= this.#quota * RELEASE_AT && keyBytes <= this.#keyQuota * RELEASE_AT) {
+    this.#isIndexFull = indexBytes >= this.#keyQuota;
+    if (this.isFull && usedBytes <= this.#quota * RELEASE_AT && indexBytes <= this.#keyQuota * RELEASE_AT) {
       this.#propose("deactivate");
     }
-    const isNear = keyBytes >= this.#keyQuota * WARN_AT;
+    const isNear = indexBytes >= this.#keyQuota * WARN_AT;
     if (isNear && !this.#warned) {
       this.#o.log.warn(
-        { keyBytes, indexQuotaBytes: this.#keyQuota },
+        { indexBytes, indexQuotaBytes: this.#keyQuota },
         "the keys take much memory: writes will be refused at the limit",
       );
     }

@@ -63,9 +63,9 @@ export class HealthLog {
     const found = checkHealth(members);
     const now = new Map(found.map((finding) => [`${finding.id} ${finding.text}`, finding]));
     for (const [key, { id, text, action, command, on }] of now) {
-      if (!this.#logged.has(key)) log.warn({ finding: id, action, command, on }, text);
+      if (!this.#logged.has(key)) log.warn({ check: id, action, command, on }, text);
     }
-    for (const [key, { id, text }] of this.#logged) if (!now.has(key)) log.info({ finding: id }, `no longer: ${text}`);
+    for (const [key, { id, text }] of this.#logged) if (!now.has(key)) log.info({ check: id }, `no longer: ${text}`);
     this.#logged = now;
   }
 }

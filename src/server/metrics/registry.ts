@@ -103,7 +103,7 @@ const SAMPLED: Table<keyof Sample> = {
   watchers: gauge("etcd_debugging_mvcc_watcher_total", "watchers", ({ watches }) => watches.watchers),
   dbSizeBytes: gauge("etcd_mvcc_db_total_size_in_bytes", "size of the state on disk", ({ status }) => status.diskBytes),
   dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
-  indexBytes: gauge("quorate_index_memory_bytes", "memory that the names and revisions of all keys take", "keyBytes"),
+  indexBytes: gauge("quorate_index_memory_bytes", "memory that the names and revisions of all keys take", "indexBytes"),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
   writeP99Us: statOnly(({ recentP99: lately }) => lately.write * 1e6),
@@ -128,7 +128,7 @@ const SAMPLED: Table<keyof Sample> = {
     ({ leases }) => leases.renewalsFailed,
   ),
   peersConnected: gauge("quorate_peers_connected", "peers with a connection", "peersConnected"),
-  slowDisk: counter("quorate_slow_disk_writes_total", "log writes longer than an election timeout", "slowDisk"),
+  fsyncStalls: counter("quorate_slow_disk_writes_total", "log writes longer than an election timeout", "fsyncStalls"),
 };
 
 /** 52 bits of a hash, so that the number stays exact. */
@@ -150,8 +150,8 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     1e-3,
   ),
   stateHash: statOnly(({ replica }) => exact(replica.machine.stateHash)),
-  markedIndex: statOnly(({ replica }) => replica.machine.hashCheckpoint?.index ?? 0),
-  markedHash: statOnly(({ replica }) => exact(replica.machine.hashCheckpoint?.hash ?? "0")),
+  checkpointIndex: statOnly(({ replica }) => replica.machine.hashCheckpoint?.index ?? 0),
+  checkpointHash: statOnly(({ replica }) => exact(replica.machine.hashCheckpoint?.hash ?? "0")),
   compactRevision: gauge(
     "etcd_debugging_mvcc_compact_revision",
     "last compacted revision",
@@ -167,7 +167,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     "limit of quorate_index_memory_bytes, 0 if none",
     ({ quota }) => quota.indexQuotaBytes,
   ),
-  silentPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls: silences }) => silences > 2).length),
+  stalledPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls: silences }) => silences > 2).length),
   isLeaderless: statOnly(({ isLeaderless }) => Number(isLeaderless())),
   noSpaceAlarm: statOnly(({ quota }) => Number(quota.isFull)),
   maxFds: statOnly(({ process }) => process.maxFds),

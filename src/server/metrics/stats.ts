@@ -91,7 +91,7 @@ export class StatsCollector implements ReplicaObserver {
     const { replica } = this.#o;
     const { id, machine, soft } = replica;
     const { progress } = replica.status();
-    const figures = { ...currentStatsOf(this.sources()), ...this.#trends };
+    const values = { ...currentStatsOf(this.sources()), ...this.#trends };
     const others = machine.members().filter((member) => member.id !== id);
     const member = machine.members().find((each) => each.id === id) ?? unlisted(id);
     const { ownCommand, startCommands = {} } = this.#o;
@@ -102,8 +102,8 @@ export class StatsCollector implements ReplicaObserver {
       version: VERSION,
       leader: soft.leader,
       clockAheadMs: 0,
-      figures: Object.keys(figures),
-      now: toIntegers(figures),
+      names: Object.keys(values),
+      now: toIntegers(values),
       samples: this.#ring.newest(Math.ceil(pastMs / SAMPLE_MS)),
       peers: others.map((peer) => ({
         id: peer.id,
@@ -137,12 +137,12 @@ export class StatsCollector implements ReplicaObserver {
         const { members } = await replica.callPeer(member.id, { ...request, own: true }, deadline);
         const [stats] = members;
         if (stats === undefined) throw new StoreError("INTERNAL");
-        const time = stats.now[stats.figures.indexOf("time")] ?? sentAt;
+        const time = stats.now[stats.names.indexOf("time")] ?? sentAt;
         return { ...stats, clockAheadMs: Math.round(time - (sentAt + clock.wallNow()) / 2) };
       } catch (error) {
         // A leader change fails the calls to all peers, so retry. Any other error becomes that member's result.
         if (!StoreError.is(error, "LEADER_CHANGED") || clock.now() + RETRY_MS >= deadline) {
-          const none = { version: "", clockAheadMs: 0, figures: [], now: [], samples: [], peers: [] };
+          const none = { version: "", clockAheadMs: 0, names: [], now: [], samples: [], peers: [] };
           return { member, error: messageOf(error), ...none };
         }
       }
@@ -181,8 +181,8 @@ export class SampleRing {
 }
 
 /** Some network disks report 8 EiB, which is too large for a number on the wire. */
-const toIntegers = (figures: Sample): number[] =>
-  Object.values(figures).map((value) => Math.min(Math.round(value), Number.MAX_SAFE_INTEGER));
+const toIntegers = (values: Sample): number[] =>
+  Object.values(values).map((value) => Math.min(Math.round(value), Number.MAX_SAFE_INTEGER));
 
 /** A member that was removed, or that has not applied its own addition yet. */
 function unlisted(id: Member["id"]): Member {

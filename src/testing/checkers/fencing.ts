@@ -23,8 +23,8 @@ export interface FencedWrite {
   readonly id: string;
   readonly holder: string;
   readonly fencingToken: number;
-  /** "refused": the fencing token was stale. "rejected": another error, and nothing was written. */
-  outcome: "committed" | "refused" | "rejected" | "unknown";
+  /** "fenced": the fencing token was stale. "rejected": another error, and nothing was written. */
+  outcome: "committed" | "fenced" | "rejected" | "unknown";
 }
 
 /** A fenced write that was committed to the store. */
@@ -93,7 +93,7 @@ function checkResponses({ writes: effects, committed: landed }: Contention): Ver
     const count = times.get(id) ?? 0;
     if (count > 1) return violation(`effect ${id} landed ${count} times`);
     if (outcome === "committed" && count === 0) return violation(`effect ${id} was acknowledged, but did not land`);
-    if ((outcome === "refused" || outcome === "rejected") && count > 0)
+    if ((outcome === "fenced" || outcome === "rejected") && count > 0)
       return violation(`effect ${id} was ${outcome}, but landed`);
   }
   return OK;

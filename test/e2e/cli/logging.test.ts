@@ -31,7 +31,7 @@ test("readable on a terminal", () => {
 });
 
 test("a finding is a sentence with its advice", () => {
-  const finding = { level: "warn", time: 0, name: "n1", finding: "MemberDown", msg: "n3 does not answer" };
+  const finding = { level: "warn", time: 0, name: "n1", check: "MemberDown", msg: "n3 does not answer" };
   const advice = { action: "Start the member.", command: "quorate status" };
   const lines = [finding, { ...finding, ...advice }, { ...finding, ...advice, on: "n3" }];
   expect(lines.map((line) => prettyLine(JSON.stringify(line), false).slice(22))).toEqual([

@@ -213,7 +213,7 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
       return {
         turns: tenures.length,
         ...{ lost: tenures.filter(({ lost }) => lost).length, stops: pauses.length },
-        ...{ landed: count("committed"), refused: count("refused"), unknown: count("unknown") },
+        ...{ committed: count("committed"), fenced: count("fenced"), unknown: count("unknown") },
         unguardedOverlaps: unguardedOverlaps(tenures),
       };
     },

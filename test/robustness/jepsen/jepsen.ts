@@ -87,7 +87,7 @@ export const JEPSEN_FAULTS: readonly string[] = [
   "slow clock",
   "clock jump",
   "leader isolation",
-  "sleeping leader",
+  "leader pause",
 ];
 
 const ELECTION_MS = 1_000;

@@ -256,7 +256,7 @@ describe("everything happens often", () => {
     { ...calm, seed: 56, workload: "leases" },
     { ...calm, seed: 57, seconds: 20, workload: "sweep" },
     { ...all, seed: 61, faults: ["leader isolation", "candidate crash"] },
-    { ...all, seed: 62, faults: ["bit flip", "torn batch", "disk full"], workload: "bank" },
+    { ...all, seed: 62, faults: ["bit flip", "torn write", "disk full"], workload: "bank" },
     { ...all, seed: 63, faults: ["compaction", "kill"], workload: "watches", clients: 2 },
     { ...all, seed: 65, faults: ["compaction"], workload: "watches", clients: 2 },
     // A leader whose clients go on writing to it while it is alone has something to cut away afterwards.

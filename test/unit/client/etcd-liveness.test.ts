@@ -3,7 +3,7 @@ import { Liveness } from "../../../src/client/etcd/liveness.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 
 /** A silent member. `answers` says whether it answers pings. */
-function watched(awaits: "answers" | "events" | "nothing", answers: boolean) {
+function watched(awaits: "responses" | "events" | "nothing", answers: boolean) {
   const world = new SimulatedWorld({ seed: 1 });
   const { clock } = world;
   const pings: number[] = [];
@@ -26,14 +26,14 @@ function watched(awaits: "answers" | "events" | "nothing", answers: boolean) {
 }
 
 test("a member that owes an answer and is silent is left within five seconds", async () => {
-  const { world, lostAfter } = watched("answers", false);
+  const { world, lostAfter } = watched("responses", false);
   await world.runFor(20_000);
   expect(lostAfter()).toBeGreaterThan(3_000);
   expect(lostAfter()).toBeLessThan(5_000);
 });
 
 test("one that answers pings stays, and is never pinged more often than etcd allows", async () => {
-  const { world, liveness, pings, lostAfter } = watched("answers", true);
+  const { world, liveness, pings, lostAfter } = watched("responses", true);
   await world.runFor(60_000);
   liveness.stop();
   expect(lostAfter()).toBeUndefined();
@@ -52,7 +52,7 @@ test("where only watches are open a silence is asked about after ten seconds, an
 });
 
 test("new leaders, one after the other, cause no more pings than etcd allows", async () => {
-  const { world, liveness, pings, lostAfter } = watched("answers", true);
+  const { world, liveness, pings, lostAfter } = watched("responses", true);
   for (let i = 0; i < 20; i++) {
     liveness.suspect();
     await world.runFor(700);

@@ -235,9 +235,9 @@ describe("the outcome speaks of the whole call", () => {
     expect(isFinal(failing("KEY_NOT_FOUND"))).toBe(true);
     // Told by whom, if it is not known whether it happened?
     expect(isFinal(failing("KEY_NOT_FOUND", "unknown"))).toBe(false);
-    expect(nextStep(failing("INTERNAL", "unknown"), 1, 3, true)).toBe("end");
-    expect(nextStep(failing("DISK_FULL", "unknown"), 1, 3, true)).toBe("again");
-    expect(nextStep(failing("DISK_FULL", "unknown"), 1, 0, true)).toBe("end");
+    expect(nextStep(failing("INTERNAL", "unknown"), 1, 3, true)).toBe("fail");
+    expect(nextStep(failing("DISK_FULL", "unknown"), 1, 3, true)).toBe("retry");
+    expect(nextStep(failing("DISK_FULL", "unknown"), 1, 0, true)).toBe("fail");
   });
 });
 

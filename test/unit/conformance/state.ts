@@ -512,7 +512,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         ["too few", (records: Uint8Array[]) => records.slice(1)],
         ["out of order", ([a, b, ...rest]: Uint8Array[]) => [b!, a!, ...rest]],
         [
-          "damaged",
+          "corrupt",
           ([a, ...rest]: Uint8Array[]) => [a!.map((byte, i) => (i === a!.length - 1 ? byte ^ 1 : byte)), ...rest],
         ],
       ] as const)("records that are %s are refused, though each chunk is whole", async (_what, change) => {

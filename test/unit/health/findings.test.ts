@@ -12,11 +12,17 @@ const SAMPLE: Sample = {
   ...{ time: NOW, hasLeader: 1, isLeader: 0, leaderChanges: 1, revision: 90_000, ranges: 5, keys: 10, leases: 1 },
   ...{ watchers: 1, dbSizeBytes: 2e6, dbSizeInUseBytes: 1e6, indexBytes: 1e6, walSizeBytes: 1e6, proposalsPending: 0 },
   ...{ writeP99Us: 4_000, fsyncP99Us: 2_000, eventLoopDelayP99Us: 3_000, cpuMs: 500, memoryBytes: 1e8, openFds: 40 },
-  ...{ leasesRenewed: 1_000, leaseRenewalsFailed: 0, peersConnected: 2, slowDisk: 0 },
+  ...{ leasesRenewed: 1_000, leaseRenewalsFailed: 0, peersConnected: 2, fsyncStalls: 0 },
 };
 const HEALTHY: Stats = {
   ...SAMPLE,
-  ...{ leaderChanges1h: 1, revisionMinuteAgo: 89_000, slowWritesUs: 4_000, slowFsyncsUs: 2_000, eventLoopLagUs: 3_000 },
+  ...{
+    leaderChanges1h: 1,
+    revisionMinuteAgo: 89_000,
+    medianWriteP99Us: 4_000,
+    medianFsyncP99Us: 2_000,
+    eventLoopLagUs: 3_000,
+  },
   ...{
     leaseRenewals5m: 1_000,
     leaseRenewalFailures5m: 1,
@@ -25,7 +31,7 @@ const HEALTHY: Stats = {
     appliedIndex: 50,
     compactRevision: 1,
   },
-  ...{ stateHash: 7, markedIndex: 0, markedHash: 0, silentPeers: 0, applyLagMs: 5_000 },
+  ...{ stateHash: 7, checkpointIndex: 0, checkpointHash: 0, stalledPeers: 0, applyLagMs: 5_000 },
   ...{
     quotaBackendBytes: 2e9,
     indexQuotaBytes: 1e9,
@@ -103,11 +109,15 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
     "quorate top",
   ],
   HighFsyncDurations: [
-    with3({ slowFsyncsUs: 120_000 }),
+    with3({ medianFsyncP99Us: 120_000 }),
     "log writes take more than 100 ms at n3",
     "ionice -c 1 -p $(systemctl show -P MainPID quorate)",
   ],
-  SlowWrites: [with3({ slowWritesUs: 120_000 }), "one write in a hundred takes more than 100 ms at n3", "quorate top"],
+  SlowWrites: [
+    with3({ medianWriteP99Us: 120_000 }),
+    "one write in a hundred takes more than 100 ms at n3",
+    "quorate top",
+  ],
   EventLoopLag: [
     with3({ eventLoopLagUs: 120_000 }),
     "the event loop of n3 is late by more than 100 ms",
@@ -159,7 +169,7 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
     "nc -vz n3 7401",
   ],
   PeerConnectionStalls: [
-    with3({ silentPeers: 1 }),
+    with3({ stalledPeers: 1 }),
     "n3 often hears nothing more from another member soon after they have connected",
     "ip link set dev eth0 mtu 1280",
   ],
@@ -218,8 +228,8 @@ test("on a cluster on one machine, which systemd does not run, no command needs 
 });
 
 test("members that are never at the same entry compare their data at an older one", () => {
-  const busy = (i: number, markedHash: number) =>
-    member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, markedIndex: 8_192, markedHash } });
+  const busy = (i: number, checkpointHash: number) =>
+    member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, checkpointIndex: 8_192, checkpointHash } });
   expect(checkHealth([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
   const members = [busy(1, 5), busy(2, 5), busy(3, 6)];
   expect(checkHealth(members).map(({ id, member }) => `${id} ${member}`)).toEqual(["StateHashMismatch n3"]);
@@ -236,11 +246,11 @@ test("a missing hash is no evidence of a mismatch", () => {
       ),
     });
   };
-  const marked = { appliedIndex: 9_000, markedIndex: 8_192, markedHash: 5 };
+  const marked = { appliedIndex: 9_000, checkpointIndex: 8_192, checkpointHash: 5 };
   for (const members of [
     [without(1, "stateHash"), without(2, "stateHash"), member(3)],
     [without(1, "appliedIndex"), without(2, "appliedIndex"), without(3, "appliedIndex", { stateHash: 8 })],
-    [without(1, "", marked), without(2, "", marked), without(3, "markedHash", { markedIndex: 8_192 })],
+    [without(1, "", marked), without(2, "", marked), without(3, "checkpointHash", { checkpointIndex: 8_192 })],
   ]) {
     expect(checkHealth(members)).toEqual([]);
     expect(verdicts(members)).not.toContain(false);
@@ -268,7 +278,7 @@ test("a member that writes fast is not behind because it answered earlier", () =
 });
 
 test("the disk is not blamed for an event loop that is late", () => {
-  const found = checkHealth(with3({ eventLoopLagUs: 120_000, slowFsyncsUs: 230_000 }));
+  const found = checkHealth(with3({ eventLoopLagUs: 120_000, medianFsyncP99Us: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);
 });
 
@@ -276,9 +286,9 @@ test("one slow write is no trend, and neither is a minute's", () => {
   const samples = (count: number, more: Partial<Sample>): Sample[] =>
     Array.from({ length: count }, () => ({ ...SAMPLE, ...more }));
   const slow = { fsyncP99Us: 300_000 };
-  expect(trendsOf(undefined, samples(5, slow)).slowFsyncsUs).toBe(0);
-  expect(trendsOf(undefined, [...samples(6, {}), ...samples(5, slow)]).slowFsyncsUs).toBe(2_000);
-  expect(trendsOf(undefined, [...samples(6, {}), ...samples(9, slow)]).slowFsyncsUs).toBe(300_000);
+  expect(trendsOf(undefined, samples(5, slow)).medianFsyncP99Us).toBe(0);
+  expect(trendsOf(undefined, [...samples(6, {}), ...samples(5, slow)]).medianFsyncP99Us).toBe(2_000);
+  expect(trendsOf(undefined, [...samples(6, {}), ...samples(9, slow)]).medianFsyncP99Us).toBe(300_000);
   const failing = (...counts: number[]) =>
     trendsOf(
       undefined,

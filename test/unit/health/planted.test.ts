@@ -9,7 +9,7 @@ test("each trouble is found, and the log of the leader says when it begins and w
   const cluster = new Cluster();
   const { world } = cluster;
   const lines: string[] = [];
-  const note = (fields: object, message: string): void => void ("finding" in fields && lines.push(message));
+  const note = (fields: object, message: string): void => void ("check" in fields && lines.push(message));
   await cluster.open({
     server: { advertiseClientUrl: "ws://all:7400" },
     process: { openFds: 900, maxFds: 1_000, eventLoopDelayP99Us: 200_000 },

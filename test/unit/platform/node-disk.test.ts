@@ -68,7 +68,7 @@ describe("a table", () => {
       for (let start = 0; start < 2; start++) {
         await expect(opening(), `byte ${byte} of ${size}`).rejects.toMatchObject({
           code: "DISK_FAILED",
-          details: { reason: "damaged" },
+          details: { reason: "corrupt" },
         });
       }
       await writeFile(file, whole);
@@ -82,7 +82,7 @@ describe("a table", () => {
     await flip(file, (await readFile(file)).indexOf("value 0"));
     // Each opening makes LevelDB write a new log and a new manifest.
     const files = await readdir(join(root, "d"));
-    await expect(opening()).rejects.toMatchObject({ details: { reason: "damaged" } });
+    await expect(opening()).rejects.toMatchObject({ details: { reason: "corrupt" } });
     expect(await readdir(join(root, "d"))).toEqual(files);
   });
 
@@ -92,11 +92,11 @@ describe("a table", () => {
     const whole = await readFile(file);
     for (const length of [whole.length - 1, whole.length >> 1, 20, 0]) {
       await truncate(file, length);
-      await expect(opening()).rejects.toMatchObject({ code: "DISK_FAILED", details: { reason: "damaged" } });
+      await expect(opening()).rejects.toMatchObject({ code: "DISK_FAILED", details: { reason: "corrupt" } });
       await writeFile(file, whole);
     }
     await rm(file);
-    await expect(opening()).rejects.toMatchObject({ code: "DISK_FAILED", details: { reason: "damaged" } });
+    await expect(opening()).rejects.toMatchObject({ code: "DISK_FAILED", details: { reason: "corrupt" } });
   });
 
   test("that was never finished does not belong to the database", async () => {
@@ -110,8 +110,8 @@ describe("a table", () => {
 describe("a database", () => {
   test.each([
     ["gone", "missing", (file: string) => rm(file)],
-    ["empty", "damaged", (file: string) => truncate(file, 0)],
-    ["another's", "damaged", (file: string) => writeFile(file, "MANIFEST-999999\n")],
+    ["empty", "corrupt", (file: string) => truncate(file, 0)],
+    ["another's", "corrupt", (file: string) => writeFile(file, "MANIFEST-999999\n")],
   ])("whose CURRENT is %s is %s, not empty", async (_what, reason, change) => {
     await build(1);
     await change(join(root, "d", "CURRENT"));

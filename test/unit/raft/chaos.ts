@@ -124,7 +124,7 @@ function deliverSome(group: Group, random: RandomSource, faults: Faults): void {
   }
   // Proposals travel at most once: the host's connections repeat nothing.
   const { kind } = packet.message;
-  const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRefused";
+  const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRejected";
   group.deliver(at, !once && random() < faults.duplication);
 }
 

@@ -52,7 +52,7 @@ const EXAMPLES: readonly Message[] = [
       { ref: 2, kind: "confChange", data: encodeConfChange(change) },
     ],
   },
-  { kind: "proposeRefused", refs: [1, 2], reason: "busy" },
+  { kind: "proposeRejected", refs: [1, 2], reason: "busy" },
   { kind: "forwardRead", ref: 11 },
   { kind: "readResponse", ref: 11, index: at(300) },
   { kind: "readResponse", ref: 11, index: undefined },
@@ -73,7 +73,7 @@ describe("encodeMessage", () => {
       lines[`${message.kind} ${others.length + 1}`] = encodeMessage(message);
     }
     for (const reason of ["noLeader", "transferring", "busy", "notMember", "confChangePending", "invalid"] as const) {
-      lines[reason] = encodeMessage({ kind: "proposeRefused", refs: [], reason });
+      lines[reason] = encodeMessage({ kind: "proposeRejected", refs: [], reason });
     }
     expectGoldenLines("messages", lines);
   });
@@ -124,7 +124,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     .map((proposals): Message => ({ kind: "forwardPropose", proposals })),
   fc
     .record({ refs: fc.array(counter), reason: fc.constantFrom<DropReason>("noLeader", "busy", "invalid") })
-    .map((fields): Message => ({ kind: "proposeRefused", ...fields })),
+    .map((fields): Message => ({ kind: "proposeRejected", ...fields })),
   fc
     .record({ ref: counter, index: fc.option(counter.map(at), { nil: undefined }) })
     .map((fields): Message => ({ kind: "readResponse", ...fields })),

@@ -63,7 +63,7 @@ export function perform(group: Group, move: Move): void {
       if (packet === undefined) return;
       // Proposals and streams travel at most once: the host's connections repeat nothing.
       const { kind } = packet.message;
-      const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRefused";
+      const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRejected";
       group.deliver(network.indexOf(packet), move.kind === "duplicate" && !once);
       return;
     }

@@ -37,8 +37,8 @@ export function printMessage(message: Message): string {
       return `timeoutNow t${message.term} last ${message.lastIndex}@${message.lastTerm}`;
     case "forwardPropose":
       return `forwardPropose ${message.proposals.map(({ ref, kind }) => `#${ref} ${kind}`).join(", ")}`;
-    case "proposeRefused":
-      return `proposeRefused ${message.refs.map((ref) => `#${ref}`).join(", ")} ${message.reason}`;
+    case "proposeRejected":
+      return `proposeRejected ${message.refs.map((ref) => `#${ref}`).join(", ")} ${message.reason}`;
     case "forwardRead":
       return `forwardRead #${message.ref}`;
     case "readResponse":

@@ -529,7 +529,7 @@ describe("proposals", () => {
       [2, [2]],
       [2, [3]],
     ]);
-    core.step(2, { kind: "proposeRefused", refs: [1, 3], reason: "busy" });
+    core.step(2, { kind: "proposeRejected", refs: [1, 3], reason: "busy" });
     core.take();
     expect(core.dropped).toEqual([
       { ref: 1, reason: "busy" },
@@ -545,12 +545,12 @@ describe("proposals", () => {
     const said = core.take();
     expect(core.raft.status().lastIndex).toBe(2);
     expect(core.placed).toEqual([]);
-    expect(only(said, "proposeRefused").map(({ message }) => message)).toEqual([
-      { kind: "proposeRefused", refs: [2], reason: "busy" },
-      { kind: "proposeRefused", refs: [3], reason: "invalid" },
+    expect(only(said, "proposeRejected").map(({ message }) => message)).toEqual([
+      { kind: "proposeRejected", refs: [2], reason: "busy" },
+      { kind: "proposeRejected", refs: [3], reason: "invalid" },
     ]);
     const follower = new Core({ term: 1 }).step(2, heartbeat(1)).step(3, { kind: "forwardPropose", proposals });
-    const answers = only(follower.take(), "proposeRefused");
+    const answers = only(follower.take(), "proposeRejected");
     expect(answers.map(({ to, message }) => [to, message.refs, message.reason])).toEqual([[3, [1, 2], "noLeader"]]);
   });
 });

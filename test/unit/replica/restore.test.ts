@@ -29,7 +29,7 @@ function fill(member: Member): void {
   member.ask({ kind: "put", key: bytes("leased"), value: bytes("1"), lease: leaseId(77) });
   member.ask({ kind: "deleteRange", key: bytes("k3") });
   member.ask({ kind: "compact", revision: 7 });
-  member.apply({ kind: "clusterBegin", id: clusterId(5n) });
+  member.apply({ kind: "clusterBootstrap", id: clusterId(5n) });
   member.apply({ kind: "userAdd", name: "root", hash: "a hash" });
   member.apply({ kind: "userGrantRole", name: "root", role: "root" });
   member.apply({ kind: "authEnable", signingKey: bytes("a key") });

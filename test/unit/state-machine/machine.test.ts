@@ -638,7 +638,7 @@ describe("opening", () => {
   test("keeps the id of the cluster, which the first entry gives", () => {
     const member = new Member();
     expect(member.machine.clusterId).toBe(NO_CLUSTER);
-    for (const id of [7n, 8n]) member.apply({ kind: "clusterBegin", id: clusterId(id) });
+    for (const id of [7n, 8n]) member.apply({ kind: "clusterBootstrap", id: clusterId(id) });
     expect(member.machine.clusterId).toBe(7n);
     expect(openMachine(member.state, 2).clusterId).toBe(7n);
   });

@@ -152,7 +152,7 @@ describe("a WAL record", () => {
     const { bytes, crc } = encodeRecord(KEY, full, 99, checksum);
     expect(decodeRecord(KEY, bytes, checksum)).toEqual({ kind: "record", record: full, crc, previousCrc: 99 });
     expect(crc).toBe(checksum(bytes.subarray(4), checksum(KEY, 99)));
-    expect(decodeRecord(recordKey(1), bytes, checksum)).toMatchObject({ kind: "damaged" });
+    expect(decodeRecord(recordKey(1), bytes, checksum)).toMatchObject({ kind: "corrupt" });
     expect(encodeRecord(KEY, full, 98, checksum).crc).not.toBe(crc);
   });
 
@@ -161,16 +161,16 @@ describe("a WAL record", () => {
     for (let bit = 0; bit < bytes.length * 8; bit++) {
       const wrong = bytes.slice();
       wrong[bit >> 3]! ^= 1 << (bit & 7);
-      expect(decodeRecord(KEY, wrong, checksum).kind, `bit ${bit}`).toBe("damaged");
+      expect(decodeRecord(KEY, wrong, checksum).kind, `bit ${bit}`).toBe("corrupt");
     }
   });
 
   test("each shorter or longer one is damage", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     for (let length = 0; length < bytes.length; length++) {
-      expect(decodeRecord(KEY, bytes.subarray(0, length), checksum).kind).toBe("damaged");
+      expect(decodeRecord(KEY, bytes.subarray(0, length), checksum).kind).toBe("corrupt");
     }
-    expect(decodeRecord(KEY, Uint8Array.from([...bytes, 0]), checksum).kind).toBe("damaged");
+    expect(decodeRecord(KEY, Uint8Array.from([...bytes, 0]), checksum).kind).toBe("corrupt");
   });
 
   /** With a checksum that fits: damage, or a writer's mistake, that only the shape gives away. */
@@ -201,7 +201,7 @@ describe("a WAL record", () => {
     ["more entries than there is room for", (bytes) => bytes.fill(0xff, bytes.length - 40, bytes.length - 36)],
   ])("%s is damage though the checksum fits", (_what, change) => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
-    expect(decodeRecord(KEY, sealed(bytes, change), checksum).kind).toBe("damaged");
+    expect(decodeRecord(KEY, sealed(bytes, change), checksum).kind).toBe("corrupt");
   });
 
   test(`decode after encode is identity (seed ${seed})`, () => {
@@ -224,7 +224,7 @@ describe("a WAL record", () => {
       fc.property(fc.uint8Array({ maxLength: 220 }), fc.boolean(), (bytes, fits) => {
         if (fits && bytes.length >= 12) bytes[4] = RECORD_VERSION;
         const given = fits && bytes.length >= 12 ? sealed(bytes, () => {}) : bytes;
-        expect(["damaged", "newer", "record"]).toContain(decodeRecord(KEY, given, checksum).kind);
+        expect(["corrupt", "newer", "record"]).toContain(decodeRecord(KEY, given, checksum).kind);
       }),
       { seed, numRuns: 2_000 },
     );

@@ -22,7 +22,7 @@ const GOOD: Contention = {
   tenures: [tenure("a", 5, 0, 900, { deadline: 300, lost: true }), tenure("b", 7, 400, 700)],
   writes: [
     effect("1", 5),
-    effect("2", 5, "refused"),
+    effect("2", 5, "fenced"),
     effect("3", 7),
     effect("4", 7, "unknown"),
     effect("5", 7, "unknown"),

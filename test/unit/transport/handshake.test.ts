@@ -149,10 +149,10 @@ describe("Handshake", () => {
 
   test("a question needs the secret and no ids: whoever asks does not know them yet", async () => {
     const other = { self: { id: A, clusterId: clusterId(5n), incarnation: 0 }, secret: "s" };
-    const { a, b } = await new Meeting(other, { secret: "s" }).meet(memberId(9n), "question");
+    const { a, b } = await new Meeting(other, { secret: "s" }).meet(memberId(9n), "query");
     expect([a.failures, b.failures, a.hellos, b.hellos]).toEqual([[], [], [], []]);
     expect(a.peers[0]?.id).toBe(B);
-    const stranger = await new Meeting({ ...other, secret: "t" }, { secret: "s" }).meet(memberId(9n), "question");
+    const stranger = await new Meeting({ ...other, secret: "t" }, { secret: "s" }).meet(memberId(9n), "query");
     expect(stranger.b.failures).toEqual(failed("UNAUTHENTICATED", "this side", /secret/));
   });
 

@@ -211,7 +211,7 @@ export class ContenderWorkload extends Workload {
           .then(op.put(this.#effectKey, `${token} ${effect.id}`))
           .commit(),
       );
-      if ("value" in done) effect.outcome = done.value.succeeded ? "committed" : "refused";
+      if ("value" in done) effect.outcome = done.value.succeeded ? "committed" : "fenced";
       else if (done.error?.outcome === "rejected") effect.outcome = "rejected";
       await sleep(clock, random() * WORK_MS);
       if (random() < 0.3) await this.call(() => turn.busy());
