@@ -15,13 +15,13 @@ WORKDIR /quorate
 COPY --from=build /quorate/package.json ./
 COPY --from=build /quorate/node_modules ./node_modules
 COPY --from=build /quorate/dist ./dist
-# Volumes take their owner from these folders.
+# Volumes take their owner from these directories.
 RUN ln -s /quorate/dist/cli/main.js /usr/local/bin/quorate && install -d -o node -g node /data /certs
 USER 1000
 VOLUME /data
 EXPOSE 7400 7401
-# Whether this member answers. QUORATE_ENDPOINTS, QUORATE_CACERT, QUORATE_CERT and QUORATE_KEY say where and how it is asked.
+# Checks that this member responds. QUORATE_ENDPOINTS, QUORATE_CACERT, QUORATE_CERT and QUORATE_KEY say how to connect.
 HEALTHCHECK --interval=15s --timeout=10s --start-period=30s CMD ["quorate", "endpoint", "health", "--live"]
-# The member itself is the first process: it gets the signal of `docker stop`, hands its leadership over and closes.
+# The member is PID 1. So it gets the signal of `docker stop`, transfers leadership and shuts down.
 ENTRYPOINT ["quorate"]
 CMD ["server", "--dir", "/data", "--listen-client-urls", "ws://127.0.0.1:7400"]

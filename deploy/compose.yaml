@@ -1,4 +1,4 @@
-# Three members that speak TLS, on one machine: docker compose -f deploy/compose.yaml up
+# Three members with mutual TLS, on one machine: docker compose -f deploy/compose.yaml up
 # On three machines, run one of the members on each, with the host names of the machines.
 x-member: &member
   image: quorate
@@ -21,7 +21,7 @@ x-settings: &settings
   QUORATE_KEY: /certs/client/client.key
 
 services:
-  # Ends at once. Each start renews the certificates.
+  # Exits at once. Each start renews the certificates.
   certs:
     image: quorate
     build: { context: .., dockerfile: deploy/Dockerfile }

@@ -1,7 +1,7 @@
-# Three members that speak TLS. First make their certificates:
+# Three members with mutual TLS. First create their certificates:
 #   quorate certs init certs --hosts quorate+quorate-0.quorate-peers+quorate-1.quorate-peers+quorate-2.quorate-peers
 #   kubectl create secret generic quorate-certs --from-file=certs/quorate --from-file=certs/client/client.crt --from-file=certs/client/client.key
-# Do it again before they end, after "kubectl delete secret quorate-certs". Members read the new files by themselves.
+# Repeat this before they expire, after "kubectl delete secret quorate-certs". Members reload the files automatically.
 # For more members, or fewer, follow docs/operations/deployment.md#in-kubernetes: "kubectl scale" alone is not enough.
 apiVersion: v1
 kind: Service
@@ -13,7 +13,7 @@ spec:
   ports:
     - { name: client, port: 7400 }
 ---
-# Gives each member a name. The members must find each other before they are ready.
+# Gives each member a DNS name. The members must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,7 +43,7 @@ metadata:
 spec:
   serviceName: quorate-peers
   replicas: 3
-  # A new cluster begins once all its members run.
+  # A new cluster bootstraps once all its members are running.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: quorate }
@@ -88,7 +88,7 @@ spec:
             - { name: QUORATE_CACERT, value: /certs/ca.crt }
             - { name: QUORATE_CERT, value: /certs/client.crt }
             - { name: QUORATE_KEY, value: /certs/client.key }
-          # Clients are sent to members that can write.
+          # Routes clients only to members that can write.
           readinessProbe:
             exec: { command: [quorate, endpoint, health] }
             periodSeconds: 15
@@ -98,7 +98,7 @@ spec:
             tcpSocket: { port: peer }
             periodSeconds: 5
             failureThreshold: 1440
-          # Members listen for each other also while they wait for a majority: starting them again would not help.
+          # The peer port is open even while a member waits for a quorum. A restart would not help then.
           livenessProbe:
             tcpSocket: { port: peer }
             periodSeconds: 15

@@ -1,4 +1,4 @@
-# What Prometheus needs to know of a cluster. Copy the parts into your own file, with your own hosts.
+# The scrape configuration for a cluster. Copy the parts into your own file, with your own hosts.
 rule_files: [alerts.yml]
 
 scrape_configs:
@@ -6,7 +6,7 @@ scrape_configs:
   - job_name: quorate
     scrape_interval: 15s
     scheme: https
-    # From `quorate certs init`: the folder "client".
+    # From `quorate certs init`: the directory "client".
     tls_config:
       ca_file: certs/ca.crt
       cert_file: certs/client.crt

@@ -237,7 +237,7 @@ export class ByteReader {
 
   end(): void {
     const left = this.#bytes.length - this.#at;
-    if (left > 0) throw new RangeError(`${left} bytes too many`);
+    if (left > 0) throw new RangeError(`${left} trailing bytes`);
   }
 
   #takeId(): void {
@@ -248,7 +248,7 @@ export class ByteReader {
   #take(size: number): number {
     const at = this.#at;
     const left = this.#bytes.length - at;
-    if (size > left) throw new RangeError(`truncated: ${size} bytes wanted, ${left} left`);
+    if (size > left) throw new RangeError(`truncated: ${size} bytes expected, ${left} left`);
     this.#at = at + size;
     return at;
   }

@@ -48,20 +48,14 @@ function mustBe(what: string, value: unknown): Issue {
 
 export const flag: Schema<boolean> = schema("true or false", (value) => typeof value === "boolean");
 export const text: Schema<string> = schema("text", (value) => typeof value === "string");
-export const integer: Schema<number> = schema("a whole number", Number.isSafeInteger);
-export const count: Schema<number> = schema(
-  "a whole number from 0 on",
-  (n) => Number.isSafeInteger(n) && Number(n) >= 0,
-);
-export const positive: Schema<number> = schema(
-  "a whole number above 0",
-  (n) => Number.isSafeInteger(n) && Number(n) > 0,
-);
+export const integer: Schema<number> = schema("an integer", Number.isSafeInteger);
+export const count: Schema<number> = schema("a non-negative integer", (n) => Number.isSafeInteger(n) && Number(n) >= 0);
+export const positive: Schema<number> = schema("a positive integer", (n) => Number.isSafeInteger(n) && Number(n) > 0);
 /** Milliseconds or bytes. `Infinity` means no limit. */
 export const aboveZero: Schema<number> = schema("above 0", (value) => typeof value === "number" && value > 0);
 /** Checks only the type. `bytesOf` in client/kv.ts rejects malformed strings. */
 export const textOrBytes: Schema<string | Uint8Array> = schema(
-  "text or bytes",
+  "a string or bytes",
   (value) => typeof value === "string" || isBytes(value),
 );
 export const signal: Schema<AbortSignal> = schema(

@@ -78,7 +78,7 @@ export const ENDPOINTS: Schema<string | readonly string[]> = schema(
 );
 
 const secret: Schema<string | (() => string | Promise<string>)> = schema(
-  "text or a function",
+  "a string or a function",
   (value) => typeof value === "string" || typeof value === "function",
 );
 
@@ -115,5 +115,5 @@ export type LoginOptions = Pick<ConnectionOptions, "username" | "password" | "to
 export function credentialsOf({ username, password, token }: LoginOptions): Credentials | SecretSource | undefined {
   if (token === undefined) return username === undefined ? undefined : { name: username, password: password ?? "" };
   if (username === undefined && password === undefined) return typeof token === "string" ? () => token : token;
-  throw badConfig("give either `token`, or `username` and `password`");
+  throw badConfig("set either `token`, or `username` and `password`");
 }

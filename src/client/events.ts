@@ -82,9 +82,9 @@ function write(log: Logger, event: ClientEvent): void {
   const fields = "error" in rest ? { ...rest, error: messageOf(rest.error) } : rest;
   if (event.kind === "connected") log.info(fields, "quorate: connected to a member");
   else if (event.kind === "disconnected") log.warn(fields, "quorate: a connection to a member was lost");
-  else if (event.kind === "retry") log.warn(fields, "quorate: an attempt failed, the call is repeated");
+  else if (event.kind === "retry") log.warn(fields, "quorate: request failed, retrying");
   else if (event.kind === "call") {
-    if (event.ms >= SLOW_MS) log.warn(fields, "quorate: a call was slow");
+    if (event.ms >= SLOW_MS) log.warn(fields, "quorate: slow request");
   } else if (event.leader === undefined) log.warn(fields, "quorate: no leader is known");
   else log.info(fields, "quorate: the cluster has a leader");
 }

@@ -274,7 +274,7 @@ export interface ChildrenResponse extends WithHeader {
 /** Converts a key or value to bytes. Bytes are copied, because the caller may modify them later. */
 export function bytesOf(value: string | Uint8Array, what: string): Uint8Array {
   if (typeof value !== "string" && !isBytes(value)) {
-    const advice = what === "value" && typeof value === "object" ? ": JSON.stringify makes a string of it" : "";
+    const advice = what === "value" && typeof value === "object" ? ": serialize it with JSON.stringify" : "";
     throw malformedRequest(
       `a ${what} must be a string or bytes, not ${value === null ? "null" : typeof value}${advice}`,
     );
@@ -288,7 +288,7 @@ export function bytesOf(value: string | Uint8Array, what: string): Uint8Array {
   // UTF-8 cannot encode a lone surrogate, so two different keys could become equal. If the lengths are equal, the text
   // is ASCII.
   if (typeof value === "string" && bytes.length !== value.length && LONE_SURROGATE.test(value)) {
-    throw malformedRequest(`the ${what} is not well-formed text`);
+    throw malformedRequest(`the ${what} is not a well-formed Unicode string`);
   }
   return bytes;
 }

@@ -8,7 +8,7 @@ import type { Result } from "../protocol/responses.ts";
 export class ClientCallMetrics {
   readonly #seconds = new Histogram(
     "quorate_client_request_duration_seconds",
-    "time of a call, with all its attempts",
+    "request latency, including retries",
     0.0005,
     16,
     "request",
@@ -36,7 +36,7 @@ export class ClientCallMetrics {
     const errors = [...this.#errors].flatMap(([kind, codes]) =>
       [...codes].map(([code, count]): Sample => [`request="${kind}",code="${code}"`, count]),
     );
-    const failed = metric("counter", "quorate_client_errors_total", "calls that failed, by their code", errors);
+    const failed = metric("counter", "quorate_client_errors_total", "failed requests, by error code", errors);
     return `${this.#seconds.text()}${failed}`;
   }
 

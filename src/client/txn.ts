@@ -217,10 +217,13 @@ export class Txn<
 }
 
 const COMPARES: Schema<readonly Compare[]> = listOf(
-  schema("made by `compare`", (each) => isObject(each) && typeof each.target === "string"),
+  schema("created by `compare`", (each) => isObject(each) && typeof each.target === "string"),
 );
 const OPS: Schema<readonly Op[]> = listOf(
-  schema("made by `op`", (each) => isObject(each) && isObject(each.request) && typeof each.request.kind === "string"),
+  schema(
+    "created by `op`",
+    (each) => isObject(each) && isObject(each.request) && typeof each.request.kind === "string",
+  ),
 );
 
 function txnRequest(compares: readonly Compare[], success: readonly Op[], failure: readonly Op[]): TxnRequest {

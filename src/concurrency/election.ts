@@ -126,7 +126,7 @@ export class Election extends Printable {
    */
   async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
-    if (this.#contender.isEntering) throw malformedRequest("an earlier campaign() on this Election still waits");
+    if (this.#contender.isEntering) throw malformedRequest("an earlier campaign() on this Election is still pending");
     await this.#contender.enter(bytesOf(value, "value"), options, "take");
     this.#proclaimed = undefined;
   }

@@ -49,7 +49,7 @@ export async function initializeOnce(
   options: InitializeOptions = {},
 ): Promise<boolean> {
   check(clientSchema, client, "client");
-  check(func(), fn, "the function of an initialization");
+  check(func(), fn, "the initialization callback");
   check(OPTIONS, options);
   const { signal, timeoutMs, expireAfter: ttl } = options;
   const marker = bytesOf(name, "name of an initialization");

@@ -231,7 +231,7 @@ export async function withLock<T>(
   options: LockOptions = {},
 ): Promise<T> {
   check(clientSchema, client, "client");
-  check(func(), fn, "the function under a lock");
+  check(func(), fn, "the lock callback");
   await using lock = await acquireLock(client, name, options);
   lock.session.hasJob = true;
   const result = await fn(lock);
@@ -239,7 +239,7 @@ export async function withLock<T>(
   if (lock.isReleased || (await lock.release().catch(throwAfterJob))) return result;
   throw new StoreError("SESSION_LOST", {
     outcome: "unknown",
-    message: "quorate: the lock was lost before the function ended: another process may have taken over",
+    message: "quorate: the lock was lost before the callback returned: another process may have taken over",
   });
 }
 
@@ -264,7 +264,7 @@ export async function withLeadership<T>(
   options: LeadershipOptions = {},
 ): Promise<T> {
   check(clientSchema, client, "client");
-  check(func(), fn, "the function of a leader");
+  check(func(), fn, "the leadership callback");
   check(LEAD_OPTIONS, options);
   const { signal } = options;
   const [own, value] = [bytesOf(name, "name of an election"), bytesOf(options.value ?? "", "value")];

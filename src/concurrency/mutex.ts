@@ -126,7 +126,9 @@ export class Mutex extends Printable {
 
   #enter(options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
     if (this.#contender.isEntering) {
-      throw malformedRequest("an earlier lock() on this Mutex still waits: give each task its own Session and Mutex");
+      throw malformedRequest(
+        "an earlier lock() on this Mutex is still pending: give each task its own Session and Mutex",
+      );
     }
     return this.#contender.enter(encodeUtf8(this.session.holder), options, how);
   }

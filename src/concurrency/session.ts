@@ -25,7 +25,7 @@ export interface SessionOptions extends RequestOptions {
 }
 
 export const ttlSchema: Schema<number> = schema(
-  "a whole number of seconds from 1 on",
+  "a positive integer number of seconds",
   (ttl) => Number.isSafeInteger(ttl) && Number(ttl) > 0,
 );
 const OPTIONS: Schema<SessionOptions> = object({ ...CALL, ttl: ttlSchema, lease: leaseSchema });
@@ -89,7 +89,7 @@ export class Session implements AsyncDisposable {
     this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
     this.#endsWithClient = isGranted;
     this.#unregister = sessions.add({
-      abort: () => this.#end(this.#lost("quorate: the session ends because its client closes")),
+      abort: () => this.#end(this.#lost("quorate: the session is closed because its client is closing")),
       revoke: async (graceOver) => {
         if (this.hasJob) await Promise.race([this.#closed.promise, graceOver]);
         if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();
@@ -116,7 +116,7 @@ export class Session implements AsyncDisposable {
       const granted = await client.lease.grant(ttl, call);
       return new Session(client, { ...granted, deadline: sentAt + granted.ttl * 1000 }, true);
     }
-    if (lease === NO_LEASE) throw malformedRequest("the lease of a session must be a lease's id");
+    if (lease === NO_LEASE) throw malformedRequest("the lease of a session must be a lease id");
     return new Session(client, await client.lease.keepAliveOnce(lease, call), false);
   }
 

@@ -117,7 +117,7 @@ export async function stm<T>(
   options: StmOptions = {},
 ): Promise<StmResponse<T>> {
   check(clientSchema, client, "client");
-  check(func(), apply, "the function of an stm");
+  check(func(), apply, "the STM callback");
   check(OPTIONS, options);
   const { isolation = "SerializableSnapshot", prefetch = [], maxAttempts = MAX_ATTEMPTS, timeoutMs } = options;
   const { clock, random, prefix, closed } = client.host;
@@ -184,7 +184,7 @@ function throwCommitError(error: unknown, { ended }: ClientCallContext): never {
 }
 
 function tooManyConflicts(attempts: number): StoreError {
-  const why = `others changed its keys during each of ${attempts} attempts: use a lock, or raise maxAttempts`;
+  const why = `other writes conflicted with each of ${attempts} attempts: use a lock, or raise maxAttempts`;
   const message = `${ERRORS.TOO_MANY_CONFLICTS.message}: ${why}`;
   return new StoreError("TOO_MANY_CONFLICTS", { message, details: { attempts } });
 }
@@ -375,7 +375,7 @@ class Attempt implements Stm {
   }
 
   #check(): void {
-    if (this.#isOver) throw malformedRequest("this attempt is over: the function of an stm must await all its calls");
+    if (this.#isOver) throw malformedRequest("this attempt has finished: the STM callback must await all its requests");
   }
 }
 

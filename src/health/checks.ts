@@ -112,16 +112,16 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   ClusterDown: {
     severity: "critical",
     limit: 0,
-    text: "no member of {cluster} answers",
-    action: "Start the members. If they run, look at the network and their certificates.",
+    text: "no member of {cluster} responds",
+    action: "Start the members. If they are running, check the network and their certificates.",
     find: ({ responding: answering }) => once(answering.length === 0, START),
   },
   NoLeader: {
     severity: "critical",
     limit: 0,
-    text: "{cluster} has no leader: nobody can write",
+    text: "{cluster} has no leader, so writes are unavailable",
     action:
-      "Start the members that are down. A majority has to run, and its members have to reach each other. If most are lost for good, see docs/operations/deployment.md#recover-from-quorum-loss",
+      "Start the members that are down. A quorum of members must be running and able to reach each other. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss",
     find: ({ all, responding: answering }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
@@ -132,7 +132,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   StateHashMismatch: {
     severity: "critical",
     limit: 0,
-    text: "{member} has another state hash than the other members, so its data may differ",
+    text: "{member} has a different state hash from the other members, so its data may differ",
     action:
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
     find: ({ responding: answering }) =>
@@ -149,16 +149,16 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   ApplyStalled: {
     severity: "critical",
     limit: APPLY_LAG_MS_MAX / 1_000,
-    text: "a committed write has waited more than 5 s to be applied at {member}, so other requests wait too",
+    text: "a committed write has waited more than 5 s to be applied on {member}, so other requests wait too",
     action:
-      "Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member applies the same log again.",
+      "Look for a client that deletes very many keys, or sends large transactions, and for a slow disk. A restart does not help, because the member replays the same log.",
     find: each((now, limit) => now.applyLagMs > limit * 1_000, "quorate top", false),
   },
   DatabaseQuotaLowSpace: {
     severity: "critical",
     limit: 0.8,
     text: "{member} has used more than 80 % of its quota",
-    action: "Delete keys and compact, or raise quotaBackendBytes. A full store refuses writes.",
+    action: "Delete keys and compact, or raise quotaBackendBytes. A full store rejects writes.",
     find: each(
       (now, limit) => now.noSpaceAlarm === 1 || isAbove(now.dbSizeInUseBytes, now.quotaBackendBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,
@@ -168,8 +168,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   IndexMemoryHigh: {
     severity: "critical",
     limit: 0.8,
-    text: "the names and revisions of keys take more than 80 % of the memory that they may take at {member}",
-    action: "Delete keys and compact, or give the member more memory. At the limit it refuses writes.",
+    text: "the key index uses more than 80 % of its memory quota on {member}",
+    action: "Delete keys and compact, or give the member more memory. At the limit it rejects writes.",
     find: each(
       (now, limit) => isAbove(now.indexBytes, now.indexQuotaBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,
@@ -186,8 +186,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   MemberDown: {
     severity: "warning",
     limit: 0,
-    text: "{member} does not answer",
-    action: "Start the member. If its data is lost, replace it. If nobody needs it, remove it.",
+    text: "{member} does not respond",
+    action: "Start the member. If its data is lost, replace it. If it is no longer needed, remove it.",
     find: ({ all }) =>
       all
         .filter(({ now, member }) => now === undefined && member.name !== "")
@@ -196,8 +196,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   MemberUnstarted: {
     severity: "warning",
     limit: 0,
-    text: "{member} was added and has never run",
-    action: "Start it with `join`, or remove it. Until then it counts for the majority.",
+    text: "{member} was added but has never started",
+    action: "Start it with `join`, or remove it. Until then it counts towards the quorum size.",
     hasNoAlert: true,
     find: ({ all }) =>
       all
@@ -207,17 +207,17 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   LeaderChanges: {
     severity: "warning",
     limit: 2,
-    text: "{cluster} changed its leader more than once in an hour",
+    text: "{cluster} had more than one leader change in the last hour",
     action:
-      "An upgrade does this too. Otherwise look for slow disks, lost packets, and members that are short of processor time.",
+      "This is normal during a rolling upgrade. Otherwise check for slow disks, packet loss, and members that are short of CPU time.",
     find: ({ responding: answering }, limit) =>
       once(Math.max(0, ...answering.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
   },
   HighFsyncDurations: {
     severity: "warning",
     limit: 0.1,
-    text: "log writes take more than 100 ms at {member}",
-    action: "Give the member a faster disk, or one that it shares with nobody.",
+    text: "p99 WAL fsync latency is above 100 ms on {member}",
+    action: "Give the member a faster disk, or a dedicated one.",
     // On a busy machine, the measured latency includes more than the disk: the I/O thread waits for a CPU, and then the
     // result waits for the event loop. So subtract both delays.
     find: each((now, limit) => now.medianFsyncP99Us - 2 * now.eventLoopLagUs > limit * 1e6, `ionice -c 1 -p ${PID}`),
@@ -225,23 +225,23 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   SlowWrites: {
     severity: "warning",
     limit: 0.1,
-    text: "one write in a hundred takes more than 100 ms at {member}",
-    action: "Compare the time of log writes (QuorateHighFsyncDurations) and the processor time of the members.",
+    text: "p99 write latency is above 100 ms on {member}",
+    action: "Check the WAL fsync latency (QuorateHighFsyncDurations) and the CPU usage of the members.",
     find: each((now, limit) => now.medianWriteP99Us > limit * 1e6, "quorate top", false),
   },
   EventLoopLag: {
     severity: "warning",
     limit: 0.1,
-    text: "the event loop of {member} is late by more than 100 ms",
+    text: "the event loop of {member} lags by more than 100 ms",
     action:
-      "Give the member a processor of its own. If it runs within your program, move long work to a worker thread.",
+      "Give the member a dedicated CPU core. If it is embedded in your application, move long tasks to a worker thread.",
     find: each((now, limit) => now.eventLoopLagUs > limit * 1e6, `renice -n -10 -p ${PID}`),
   },
   MemberBehind: {
     severity: "warning",
     limit: 5_000,
     text: "{member} is more than 5,000 revisions behind",
-    action: "Look at its disk, its processor time and its network.",
+    action: "Check its disk, its CPU usage and its network.",
     // Members do not respond at the same instant, so a small delay can look like many revisions. Report a member only
     // if it is also behind the revision that another member had a minute ago.
     find: (cluster, limit) => {
@@ -253,8 +253,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   LeaseRenewalsFail: {
     severity: "warning",
     limit: 0.001,
-    text: "more than one lease renewal in a thousand fails in {cluster}",
-    action: "Clients lose locks and sessions. Look at the leader, and for clients that renew too late.",
+    text: "more than 0.1 % of lease renewals fail in {cluster}",
+    action: "Clients lose locks and sessions. Check the leader, and look for clients that renew too late.",
     find: ({ responding: answering }, limit) => {
       const failed = answering.reduce((sum, { now }) => sum + now.leaseRenewalFailures5m, 0);
       const renewed = answering.reduce((sum, { now }) => sum + now.leaseRenewals5m, 0);
@@ -264,8 +264,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   FileDescriptorsLow: {
     severity: "warning",
     limit: 0.8,
-    text: "{member} has few files and sockets left",
-    action: "Raise the limit (ulimit -n, LimitNOFILE), or look for programs that open a client for each request.",
+    text: "{member} has used more than 80 % of its file descriptors",
+    action: "Raise the limit (ulimit -n, LimitNOFILE), or look for applications that open a client for each request.",
     find: each(
       (now, limit) => isAbove(now.openFds, now.maxFds, limit),
       `printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && ${RESTART}`,
@@ -274,8 +274,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   CertificateExpiring: {
     severity: "warning",
     limit: 14,
-    text: "the certificate that {member} shows to {shown_to} ends within 14 days",
-    action: "Run `quorate certs init` again and copy the folders. Nothing has to restart.",
+    text: "the certificate that {member} presents to {shown_to} expires within 14 days",
+    action: "Run `quorate certs init` again and copy the directories. No restart is needed.",
     find: ({ all, responding: answering }, limit) => {
       const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
       return answering.flatMap((member) => {
@@ -289,9 +289,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   NoBackup: {
     severity: "warning",
     limit: 86_400,
-    text: "nobody has saved a backup of {cluster} for a day",
+    text: "{cluster} has had no backup for a day",
     action:
-      "Run `systemctl status quorate-backup` to see why. If the cluster has users, the backup needs one with the role root.",
+      "Run `systemctl status quorate-backup` to see why. If authentication is enabled, the backup needs a user with the root role.",
     // Members forget earlier backups when they restart, and some clusters need none. So report only that backups have
     // stopped.
     find: ({ responding: answering }, limit) => {
@@ -305,7 +305,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 1,
     text: "the clocks of {cluster} differ by more than a second",
     action:
-      "Let each machine set its clock by the network. Locks and leases do not depend on it, but certificates and logs do.",
+      "Synchronize the clock of each machine with NTP. Locks and leases do not depend on it, but certificates and logs do.",
     find: ({ responding: answering }, limit) => {
       const ahead = answering.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
       const middle = ahead[ahead.length >> 1] ?? 0;
@@ -317,8 +317,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   DuplicateClientUrl: {
     severity: "warning",
     limit: 0,
-    text: "{member} has the same address for clients as {other}",
-    action: "Give each member an address of its own (advertiseClientUrl), or clients reach only one of the two.",
+    text: "{member} has the same client URL as {other}",
+    action: "Give each member its own client URL (advertiseClientUrl), or clients reach only one of the two.",
     hasNoAlert: true,
     find: ({ all }) =>
       all.flatMap((member, i) => {
@@ -335,7 +335,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     severity: "warning",
     limit: 0,
     text: "{member} has no connection to {other}",
-    action: "Look at the network and the firewall between the two. If the third member fails, nobody can write.",
+    action:
+      "Check the network and the firewall between the two. If the third member fails, the cluster loses its quorum.",
     hasNoAlert: true,
     find: ({ responding: answering }) =>
       answering.flatMap((member) =>
@@ -358,16 +359,16 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   PeerConnectionStalls: {
     severity: "warning",
     limit: 0,
-    text: "{member} often hears nothing more from another member soon after they have connected",
+    text: "peer connections of {member} often stall soon after they open",
     action:
-      "If only small values can be written, packets above a certain size get lost. Then give the network device a smaller MTU, as a tunnel on the way needs it.",
+      "If only small values can be written, packets above a certain size are dropped, for example by a tunnel. Then lower the MTU of the network interface.",
     hasNoAlert: true,
     find: each((now, limit) => now.stalledPeers > limit, "ip link set dev eth0 mtu 1280"),
   },
   TwoVoters: {
     severity: "warning",
     limit: 0,
-    text: "{cluster} has two members with a vote: if one fails, nobody can write",
+    text: "{cluster} has two voting members: if one fails, it loses its quorum",
     action: "Add a third member.",
     hasNoAlert: true,
     find: ({ all }) =>
@@ -379,8 +380,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   VersionSkew: {
     severity: "warning",
     limit: 0,
-    text: "{member} runs release {its}, and others run {newest}",
-    action: "Finish the upgrade, one member after the other.",
+    text: "{member} runs version {its}, and others run {newest}",
+    action: "Finish the rolling upgrade, one member at a time.",
     hasNoAlert: true,
     find: ({ responding: answering }) => {
       // If two builds have the same release, the member that started last has the newer one.

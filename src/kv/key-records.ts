@@ -251,7 +251,7 @@ export class KeyRecords {
   #newSlab(size: number, used: number): number {
     const words = new Uint32Array(size);
     const number = this.#freeSlabs.pop() ?? this.#slabs.length;
-    if (number * SLAB > NOWHERE - SLAB) fail("kv-index", "the index of keys is full");
+    if (number * SLAB > NOWHERE - SLAB) fail("kv-index", "the key index is full");
     this.#slabs[number] = { words, bytes: new Uint8Array(words.buffer), used, live: used };
     return number;
   }

@@ -21,7 +21,7 @@ export function checkRange(request: RangeRequest): void {
   }
   const { pageBytes, sortOrder, sortTarget = "key" } = request;
   if (pageBytes !== undefined && (sortOrder === "descend" || sortTarget !== "key")) {
-    throw malformedRequest("pages come in the order of their keys");
+    throw malformedRequest("pagination requires ascending order by key");
   }
 }
 

@@ -169,7 +169,7 @@ export class LessorLoader {
     if (id === NO_LEASE || !isTtl(grantedTtl) || !isTtl(remainingTtl) || remainingTtl > grantedTtl) {
       throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s and has ${remainingTtl} s left`);
     }
-    if (this.#granted.has(id)) throw corrupt(`lease ${formatId(id)} is there twice`);
+    if (this.#granted.has(id)) throw corrupt(`lease ${formatId(id)} appears twice`);
     this.#granted.set(id, new Lease(id, grantedTtl, remainingTtl, owner));
   }
 
@@ -229,5 +229,5 @@ function notFound(id: LeaseId): StoreError {
 }
 
 function corrupt(what: string): StoreError {
-  return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is damaged: ${what}` });
+  return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is corrupt: ${what}` });
 }

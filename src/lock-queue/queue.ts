@@ -194,6 +194,6 @@ export function sessionLost(kind: QueueKind, leaseId: LeaseId, cause?: unknown):
 
 function queueKeyLost(kind: QueueKind): StoreError {
   return kind === "lock"
-    ? new StoreError("LOCK_RELEASED", { message: "mutex: the key that waited for the lock was deleted" })
+    ? new StoreError("LOCK_RELEASED", { message: "mutex: the waiter's key was deleted" })
     : new StoreError("ELECTION_NOT_LEADER", { message: "election: the key of the candidate was deleted" });
 }

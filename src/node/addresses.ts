@@ -38,14 +38,14 @@ export function addressesOf(options: AddressOptions, name: string, peers: readon
     const { host, secure } = parseListenAddress(listenClientUrl);
     if (!secure && options.tls?.certFile !== undefined) {
       throw badConfig(
-        `${listenClientUrl} is not encrypted, but there is a certificate for clients: write wss:// or https://`,
+        `${listenClientUrl} is not encrypted, but a certificate for clients is configured: use wss:// or https://`,
       );
     }
     if (secure && listeners.clients === undefined) throw noCertificate(listenClientUrl);
     const requiresCertificates = secure && listeners.clients?.requiresCertificate === true;
     if (!isLoopback(host) && !requiresCertificates && !insecure) {
       throw badConfig(
-        `${listenClientUrl} is not a loopback address, and everybody who reaches it may read and write everything: ask clients for certificates (tls.trustedCaFile, --trusted-ca-file), or allow this (insecure, --insecure)`,
+        `${listenClientUrl} is not a loopback address, and anyone who can reach it may read and write everything: require client certificates (tls.trustedCaFile, --trusted-ca-file), or allow this (insecure, --insecure)`,
       );
     }
     const listed = self?.clientUrl;
@@ -57,7 +57,7 @@ export function addressesOf(options: AddressOptions, name: string, peers: readon
     const { host, secure } = parseListenAddress(listenPeerUrl);
     if (!secure && options.tls?.peerCertFile !== undefined) {
       throw badConfig(
-        `${listenPeerUrl} is not encrypted, but there is a certificate for members: write wss:// or https://`,
+        `${listenPeerUrl} is not encrypted, but a peer certificate is configured: use wss:// or https://`,
       );
     }
     if (secure && listeners.members === undefined) throw noCertificate(listenPeerUrl);

@@ -65,6 +65,6 @@ export function checkEtcdOptions({ exactlyOnce }: EtcdOptions): void {
   if (exactlyOnce !== true) return;
   throw new StoreError("NOT_SUPPORTED_BY_ETCD", {
     message:
-      "quorate: etcd cannot apply a repeated write only once: leave `exactlyOnce` out, and guard such writes with a condition",
+      "quorate: etcd cannot deduplicate retried writes: omit `exactlyOnce`, and guard such writes with a condition",
   });
 }

@@ -58,7 +58,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   for (const endpoint of endpoints) {
     if (endpoint === "" || parseAddress(endpointUrl(endpoint, isSecure)).secure || !isSecure) continue;
     // A typo in an address must not make the client send anything unencrypted.
-    throw badConfig(`${endpoint} is not encrypted, but certificates are given: write wss:// or https://`);
+    throw badConfig(`${endpoint} is not encrypted, but certificates are configured: use wss:// or https://`);
   }
   const speaksEtcd = options.protocol === "etcd";
   if (speaksEtcd) await checkForEtcd(endpoints, options);
@@ -108,6 +108,6 @@ function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined
 }
 
 function withoutWebSockets(endpoint: string, cause: StoreError): StoreError {
-  const what = `the proxy at ${endpoint} does not pass WebSockets on: let it send the headers "Upgrade" and "Connection" to the member (docs/operations/proxies.md)`;
+  const what = `the proxy at ${endpoint} does not forward WebSockets: configure it to send the headers "Upgrade" and "Connection" to the member (docs/operations/proxies.md)`;
   return badConfig(what, cause);
 }

@@ -103,7 +103,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly signal?: AbortSignal | undefined;
 }
 
-const claim = schema<string>("text that is not empty", (value) => typeof value === "string" && value !== "");
+const claim = schema<string>("a non-empty string", (value) => typeof value === "string" && value !== "");
 
 const OPTIONS: Schema<NodeOptions> = object({
   ...SERVER_FIELDS,
@@ -153,14 +153,14 @@ function warningsOnly(name: string): Logger {
     ...silent,
     warn(fields, message) {
       if (!("waitingFor" in fields) || !Array.isArray(fields.waitingFor)) return;
-      const warning = `quorate: Node.open waits for ${fields.waitingFor.join(", ")}: ${message}`;
+      const warning = `quorate: Node.open is waiting for ${fields.waitingFor.join(", ")}: ${message}`;
       if (warning !== last) process.emitWarning(warning);
       last = warning;
     },
     error(fields, message) {
-      if (message !== "the member stops" || !("code" in fields && "error" in fields)) return;
+      if (message !== "the member is stopping" || !("code" in fields && "error" in fields)) return;
       const reason = String(fields.error).replace(/^quorate: /, "");
-      process.emitWarning(`quorate: the member ${name} stops: ${reason}`, { code: String(fields.code) });
+      process.emitWarning(`quorate: the member ${name} is stopping: ${reason}`, { code: String(fields.code) });
     },
   };
 }

@@ -27,7 +27,7 @@ const LAGS: readonly [name: string, help: string, read: (of: ReturnType<typeof m
 export class ProcessMetrics {
   readonly #collections = new Histogram(
     "nodejs_gc_duration_seconds",
-    "time of a garbage collection, by its kind",
+    "garbage collection duration, by kind",
     0.001,
     12,
     "kind",
@@ -60,10 +60,15 @@ export class ProcessMetrics {
     );
     this.#lag.reset();
     return [
-      metric("counter", "process_cpu_user_seconds_total", "processor time of the program", user / 1e6),
-      metric("counter", "process_cpu_system_seconds_total", "processor time in system calls", system / 1e6),
-      metric("counter", "process_cpu_seconds_total", "processor time", (user + system) / 1e6),
-      metric("gauge", "process_start_time_seconds", "start, in seconds since 1970", performance.timeOrigin / 1_000),
+      metric("counter", "process_cpu_user_seconds_total", "user CPU time", user / 1e6),
+      metric("counter", "process_cpu_system_seconds_total", "system CPU time", system / 1e6),
+      metric("counter", "process_cpu_seconds_total", "total CPU time", (user + system) / 1e6),
+      metric(
+        "gauge",
+        "process_start_time_seconds",
+        "process start time, as Unix time in seconds",
+        performance.timeOrigin / 1_000,
+      ),
       metric("gauge", "process_resident_memory_bytes", "resident memory", rss),
       ...virtualMemory(),
       metric("gauge", "nodejs_heap_size_total_bytes", "size of the heap", heapTotal),
@@ -87,7 +92,7 @@ export class ProcessMetrics {
         "resources that keep the event loop alive",
         process.getActiveResourcesInfo().length,
       ),
-      metric("gauge", "nodejs_version_info", "the release of Node.js", [[version, 1]]),
+      metric("gauge", "nodejs_version_info", "Node.js version", [[version, 1]]),
       ...lag,
       this.#collections.text(),
     ].join("");

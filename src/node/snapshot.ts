@@ -172,7 +172,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
     withoutUsers,
   } = options;
   if (peers !== undefined && token === undefined) {
-    throw badConfig("a restored cluster needs a token of its own");
+    throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
   const restored = await restoreDataDir(nodeWorld({ dir }), () => readFileChunks(file), {
     name,

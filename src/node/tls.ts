@@ -109,7 +109,7 @@ function listenerOf(
   const { certFile, keyFile, trustedCaFile } = files;
   requirePair(files, name);
   if (requiresCertificate === true && trustedCaFile === undefined) {
-    throw badConfig(`${name("clientCertAuth")} needs ${name("trustedCaFile")}: which authority signs them?`);
+    throw badConfig(`${name("clientCertAuth")} needs ${name("trustedCaFile")}, the CA that signs the certificates`);
   }
   if (certFile === undefined || keyFile === undefined) return undefined;
   return { files, requiresCertificate: requiresCertificate ?? trustedCaFile !== undefined };

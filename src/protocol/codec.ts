@@ -363,7 +363,7 @@ const GREETING = "quorate";
 
 /** Every protocol version starts with these two fields. */
 function readGreeting(from: MsgpackReader): number {
-  if (from.array() < 2 || from.scalar() !== GREETING) throw new RangeError("not a greeting");
+  if (from.array() < 2 || from.scalar() !== GREETING) throw new RangeError("not a hello message");
   return from.count();
 }
 
@@ -400,7 +400,7 @@ export function decodeServerHello(bytes: Uint8Array, start: number = 0): ServerH
   const version = readGreeting(from);
   if (version !== PROTOCOL_VERSION) {
     throw new StoreError("PROTOCOL_VERSION", {
-      message: `quorate: the server speaks protocol version ${version}, this client version ${PROTOCOL_VERSION}`,
+      message: `quorate: the server uses protocol version ${version}, this client version ${PROTOCOL_VERSION}`,
       details: { server: version, client: PROTOCOL_VERSION },
     });
   }

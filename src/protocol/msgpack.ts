@@ -81,7 +81,7 @@ export class MsgpackReader {
     if ((token & 0xf0) === TOKEN.array) length = token & 0x0f;
     else if (token === TOKEN.array16 || token === TOKEN.array32) length = this.#size(token - TOKEN.array16 + 1);
     else throw new RangeError("list expected");
-    if (length > this.#source.length - this.#at) throw new RangeError("ends too early");
+    if (length > this.#source.length - this.#at) throw new RangeError("truncated");
     if (length < minLength || length > maxLength)
       throw new RangeError(`a list has ${length} elements, not ${minLength} to ${maxLength}`);
     return length;
@@ -149,7 +149,7 @@ export class MsgpackReader {
     let length: number;
     if (token >= TOKEN.text && token < TOKEN.nil) length = token & 0x1f;
     else if (token >= TOKEN.longText && token < TOKEN.longText + 3) length = this.#size(token - TOKEN.longText);
-    else throw new RangeError("text expected");
+    else throw new RangeError("string expected");
     const start = this.#take(length);
     return decodeUtf8(this.#source.subarray(start, this.#at));
   }
@@ -185,7 +185,7 @@ export class MsgpackReader {
   /** Skips `length` bytes, and returns their offset. */
   #take(length: number): number {
     const at = this.#at;
-    if (at + length > this.#source.length) throw new RangeError("ends too early");
+    if (at + length > this.#source.length) throw new RangeError("truncated");
     this.#at = at + length;
     return at;
   }

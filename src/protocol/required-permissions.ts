@@ -77,7 +77,7 @@ function mayRunOp(op: RequestOp, permissions: Permissions, leases: Set<LeaseId>)
 export function missingPermission(isAllowed: (permissions: Permissions) => boolean, permissions: Permissions): string {
   let missing: string | undefined;
   const noted = (is: boolean, what: string): boolean => {
-    if (!is) missing ??= `the right to ${what}`;
+    if (!is) missing ??= `permission to ${what}`;
     return is;
   };
   isAllowed({
@@ -91,7 +91,7 @@ export function missingPermission(isAllowed: (permissions: Permissions) => boole
     hasRole: (name) => permissions.hasRole(name),
     isRoot: permissions.isRoot,
   });
-  return missing ?? "the role root";
+  return missing ?? "the root role";
 }
 
 const TEXT_MAX = 100;
@@ -101,7 +101,7 @@ function describeRange(key: Uint8Array, rangeEnd: Uint8Array | undefined): strin
   if (isOneKey({ rangeEnd })) return `the key ${text(key)}`;
   if (!equalBytes(rangeEnd!, ZERO)) {
     const isPrefix = equalBytes(rangeEnd!, prefixEnd(key));
-    return isPrefix ? `all keys that begin with ${text(key)}` : `all keys from ${text(key)} to ${text(rangeEnd!)}`;
+    return isPrefix ? `all keys with the prefix ${text(key)}` : `all keys from ${text(key)} to ${text(rangeEnd!)}`;
   }
   return equalBytes(key, ZERO) ? "all keys" : `all keys from ${text(key)} on`;
 }

@@ -311,7 +311,7 @@ export function validateMessage(message: Message): string | undefined {
       let at = prevTerm;
       for (const entry of entries) {
         index += 1;
-        if (entry.index !== index) return `entry ${entry.index} where ${index} was due`;
+        if (entry.index !== index) return `entry ${entry.index} where ${index} was expected`;
         if (entry.term < at) return `term ${entry.term} after ${at}`;
         at = entry.term;
       }

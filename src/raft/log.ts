@@ -80,7 +80,7 @@ export class RaftLog {
 
   append(entry: Entry): void {
     if (entry.index !== this.lastIndex + 1) fail("V4", `entry ${entry.index} cannot follow ${this.lastIndex}`);
-    if (entry.term < this.lastTerm) fail("V4", `term ${entry.term} at ${entry.index} falls below ${this.lastTerm}`);
+    if (entry.term < this.lastTerm) fail("V4", `term ${entry.term} at ${entry.index} is below ${this.lastTerm}`);
     if (entry.term !== this.lastTerm || this.#entries.length === 0) {
       // The base has an element of its own, even if the first entry has the same term.
       this.#termFirst.push(entry.index);
@@ -91,7 +91,7 @@ export class RaftLog {
   }
 
   truncateFrom(index: number): void {
-    if (index <= this.base.index) fail("V3", `cut at ${index}, base ${this.base.index}`);
+    if (index <= this.base.index) fail("V3", `truncation at ${index}, base ${this.base.index}`);
     if (index > this.lastIndex) return;
     this.#entries.length = index - this.base.index - 1;
     while (this.#termFirst.length > 1 && this.#termFirst[this.#termFirst.length - 1]! >= index) {
@@ -120,7 +120,7 @@ export class RaftLog {
   /** Log compaction: discards the entries up to `index`. The term of the last one stays known (thesis 5.1; K2). */
   compact(index: LogIndex): void {
     const term = this.termAt(index);
-    if (term === undefined || index > this.lastIndex) fail("K1", `release of unknown entry ${index}`);
+    if (term === undefined || index > this.lastIndex) fail("K1", `compaction of unknown entry ${index}`);
     this.#entries = this.#entries.slice(index - this.base.index);
     this.base = { term, index };
     let keep = 0;
@@ -186,7 +186,7 @@ export class RaftLog {
   /** At most `maxBytes`, but at least one entry (F5). */
   entriesFrom(first: number, maxBytes: number): readonly Entry[] {
     const start = first - this.base.index - 1;
-    if (start < 0) fail("F6", `read of released entry ${first}`);
+    if (start < 0) fail("F6", `read of compacted entry ${first}`);
     if (start >= this.#entries.length) return NONE;
     let end = start;
     let bytes = 0;

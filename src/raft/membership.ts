@@ -100,7 +100,7 @@ export function validateConf(conf: ConfState): string | undefined {
   }
   for (const id of conf.learners) if (isVoter(conf, id)) return "a learner votes";
   for (const id of conf.learnersNext) {
-    if (!conf.votersOutgoing.includes(id)) return "learnersNext is no subset of the outgoing voters";
+    if (!conf.votersOutgoing.includes(id)) return "learnersNext is not a subset of the outgoing voters";
     if (conf.voters.includes(id)) return "a voter is also in learnersNext";
     if (conf.learners.includes(id)) return "a learner is also in learnersNext";
   }

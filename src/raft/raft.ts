@@ -468,7 +468,7 @@ export class Raft {
   compact(index: LogIndex): void {
     const core = this.#core;
     if (core.install !== undefined || index <= core.log.base.index) return;
-    if (index > core.applied) fail("K1", `release ${index}, applied ${core.applied}`);
+    if (index > core.applied) fail("K1", `compaction at ${index}, applied ${core.applied}`);
     // A follower that still needs these entries gets a snapshot (K4).
     core.log.compact(index);
   }

@@ -171,7 +171,7 @@ export function updateOwnProgress(core: CoreState): void {
   if (core.role !== "leader") return;
   const self = core.peer(core.id);
   if (self === undefined) return;
-  if (core.writes.durableIndex < self.match) fail("V6", "the leader's own match falls");
+  if (core.writes.durableIndex < self.match) fail("V6", "the leader's own match index decreases");
   self.match = core.writes.durableIndex;
   self.next = core.log.lastIndex + 1;
   maybeCommit(core);

@@ -160,7 +160,7 @@ export class CoreState {
 
   /** Truncates the log. Afterwards, writes in flight no longer count the truncated entries as durable (W5). */
   truncateFrom(index: number): void {
-    if (index <= this.commit) fail("V3", `cut at ${index}, committed ${this.commit}`);
+    if (index <= this.commit) fail("V3", `truncation at ${index}, committed ${this.commit}`);
     if (this.role === "leader") fail("V5", "a leader rewrites its own log");
     this.log.truncateFrom(index);
     this.writes.truncateAfter(index - 1);

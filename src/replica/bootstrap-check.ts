@@ -87,7 +87,7 @@ class BootstrapCheck {
       const { waitingFor: waitsFor } = this.#start;
       log.warn(
         { waitingFor: waitsFor },
-        "this member is new: it waits until every other member has answered once (docs/operations/troubleshooting.md#a-new-member-waits-for-a-lost-one)",
+        "this member is new: it waits until every other member has responded once (docs/operations/troubleshooting.md#a-new-member-waits-for-a-lost-one)",
       );
       this.#execute(this.#skipsWaitForPeers ? this.#start.skipWait() : this.#start.recheck());
     });

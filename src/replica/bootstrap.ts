@@ -89,7 +89,7 @@ export function initialStateOf(
       }
       if (!names.includes(options.name)) {
         throw badConfig(
-          `the member list (${names.join(", ")}) does not name this member, ${options.name}. If the cluster runs already, run \`quorate member add ${options.name}\` there first, and then add it to this list`,
+          `the member list (${names.join(", ")}) does not name this member, ${options.name}. If the cluster is already running, run \`quorate member add ${options.name}\` there first, and then add it to this list`,
         );
       }
       const members = bootstrap.members
@@ -153,10 +153,12 @@ export function joinState({
  */
 export const DIVERGED_MARKER = "other-data";
 const KEEP_DIR_HINT =
-  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#stale-data-directories says how to go on";
+  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#stale-data-directories explains how to proceed";
 
 export function divergedError(): StoreError {
-  return mismatch(`has other data than most members. ${KEEP_DIR_HINT}. Until then, the member does not start`);
+  return mismatch(
+    `has different data from a majority of the members. ${KEEP_DIR_HINT}. Until then, the member does not start`,
+  );
 }
 
 /** Throws `DATA_DIR_MISMATCH` if the directory belongs to another member. */
@@ -189,7 +191,7 @@ export function requireOwnDataDir(
   const was = recorded.members.find((member) => member.id === id)?.name;
   if (was !== undefined && was !== "" && was !== name) {
     throw mismatch(
-      `belongs to ${owner}, which is ${was}, not ${name}. To go on with its data, start it as ${was}, even if its machine has a new name. Otherwise give ${name} its own directory`,
+      `belongs to ${owner}, which is ${was}, not ${name}. To keep using its data, start it as ${was}, even if its machine has a new name. Otherwise give ${name} its own directory`,
     );
   }
   const ids = new Set([...recorded.members.map(({ id }) => id), ...recorded.removed]);
@@ -202,7 +204,7 @@ export function requireOwnDataDir(
   )
     return;
   throw mismatch(
-    `belongs to ${owner}, which does not have the cluster token "${clusterToken}": give another directory, or no token`,
+    `belongs to ${owner}, which does not have the cluster token "${clusterToken}": use another directory, or omit the cluster token`,
   );
 }
 
@@ -230,7 +232,7 @@ export function findSelfIn(
       : `quorate: the cluster has no member with the peer address ${peerUrl}`;
     const command = `quorate member add ${name} --peer-urls ${peerUrl}${endpoints(members)}`;
     throw new StoreError(isRemoved ? "MEMBER_REMOVED" : "BAD_CONFIG", {
-      message: `${why}${isRemoved ? ". To have it back" : ""}: ${runHint(command)}`,
+      message: `${why}${isRemoved ? ". To add it again" : ""}: ${runHint(command)}`,
       details: { why, command },
     });
   }

@@ -445,7 +445,8 @@ export class Driver {
     try {
       const seenMembers = waiters.flatMap(({ id }) => (id === undefined ? [] : [id]));
       if (batch !== undefined) this.#hardState = batch.hardState;
-      if (batch?.truncateFrom !== undefined) log.info({ from: batch.truncateFrom }, "cut the end of the log");
+      if (batch?.truncateFrom !== undefined)
+        log.info({ from: batch.truncateFrom }, "truncated conflicting log entries");
       this.#writeStartedAt = clock.now();
       const generation = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
       const record = batch ?? { hardState: this.#hardState, truncateFrom: undefined, entries: [], install: undefined };
@@ -517,7 +518,7 @@ export class Driver {
     if (!this.#slowWriteReported) {
       this.#slowWriteReported = true;
       this.slowWrites += 1;
-      log.warn({ ms: now - this.#writeStartedAt }, "a write to the log takes longer than an election timeout");
+      log.warn({ ms: now - this.#writeStartedAt }, "slow WAL fsync: longer than the election timeout");
     }
     if (this.soft.role !== "leader" || now - this.#transferredAt < 2 * electionTimeoutMs) return;
     const status = raft.status();

@@ -135,7 +135,7 @@ export class FirstStart {
 function seenWithDataError(name: string, { memberId: id, members }: InitialState, peer: MemberId): StoreError {
   const reason =
     `member ${name} (${formatId(id)}) has no data, but member ${formatId(peer)} has seen it with data. ` +
-    "It may have voted and forgotten, so it must not take part";
+    "It may have lost a vote that it has cast, so it must not participate";
   const details: ErrorDetails = { member: formatId(id), peer: formatId(peer) };
   return dataLost(reason, name, members, details);
 }

@@ -49,7 +49,7 @@ export async function finishStateMachine(
 export function decodeConf(bytes: Uint8Array | undefined): ConfState {
   if (bytes === undefined) {
     throw new StoreError("STATE_CORRUPT", {
-      message: "quorate: the state database is damaged: the configuration is missing",
+      message: "quorate: the state database is corrupt: the configuration is missing",
     });
   }
   return decodeConfState(bytes);

@@ -147,7 +147,7 @@ export class PeerCalls {
     // A short error may still fit.
     const rejection = new StoreError("TOO_MANY_REQUESTS", {
       outcome: outcomeWithoutResponse(isReadOnly, "responded"),
-      message: `quorate: an answer of ${response.length} bytes could not be sent to the member that requested it`,
+      message: `quorate: a response of ${response.length} bytes could not be sent to the member that requested it`,
     });
     this.#reply(from, call, ERROR, encodeError(rejection));
   }

@@ -69,7 +69,7 @@ export class SpaceReclaimer {
     } catch (error) {
       // Continue. If the disk is broken, the next WAL write fails too, and stops the member.
       if (!this.#stopped)
-        this.#log.warn({ error: String(error) }, "could not give back the space of dropped revisions");
+        this.#log.warn({ error: String(error) }, "could not reclaim the space of compacted revisions");
       return false;
     }
   }

@@ -50,7 +50,9 @@ export class Removal {
   /** The error for callers while this member waits. `/readyz` shows its text. */
   rejection(): StoreError {
     const isInformed = this.#removed === "informed";
-    return this.#removedError(isInformed ? DELETE_HINT : `it stays until ${this.#waitReason()}: leave it running`);
+    return this.#removedError(
+      isInformed ? DELETE_HINT : `it is still needed until ${this.#waitReason()}: leave it running`,
+    );
   }
 
   /**
@@ -78,7 +80,7 @@ export class Removal {
     if (clock.now() >= this.#nextLogAt) {
       log.warn(
         { voters: voters.map(formatId) },
-        `removed; stays until ${this.#waitReason()} (docs/reference/guarantees.md)`,
+        `removed, but keeps running until ${this.#waitReason()} (docs/reference/guarantees.md)`,
       );
       this.#nextLogAt = clock.now() + LOG_INTERVAL_MS;
     }

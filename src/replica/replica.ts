@@ -526,7 +526,7 @@ export class Replica {
     const error = toStoreError(cause);
     this.#world.log.error(
       { code: error.code, error: error.message, stack: isError(cause) ? cause.stack : undefined },
-      "the member stops",
+      "the member is stopping",
     );
     for (const observer of this.#observers) observer.onFailure?.(error);
     this.#halt();
@@ -833,6 +833,6 @@ class TimedWaiter implements Waiter<Applied> {
 function toStoreError(cause: unknown): StoreError {
   if (StoreError.is(cause)) return cause;
   const why = messageOf(cause);
-  const message = `quorate: ${cause instanceof InvariantError ? "an invariant was broken: " : ""}${why}`;
+  const message = `quorate: ${cause instanceof InvariantError ? "an invariant was violated: " : ""}${why}`;
   return new StoreError("INTERNAL", { outcome: "unknown", cause, message });
 }

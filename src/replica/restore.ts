@@ -77,10 +77,10 @@ export async function restoreDataDir(
   const { bumpRevision = BUMP_REVISION } = options;
   const { markCompacted = bumpRevision > 0 } = options;
   if (!Number.isSafeInteger(bumpRevision) || bumpRevision < 0 || bumpRevision > BUMP_MAX) {
-    throw badConfig(`the revision cannot be raised by ${bumpRevision}: give a whole number from 0 to 2^52`);
+    throw badConfig(`the revision cannot be bumped by ${bumpRevision}: use an integer from 0 to 2^52`);
   }
   if (markCompacted !== bumpRevision > 0) {
-    throw badConfig("raising the revision and marking all older ones as compacted go together: give both or neither");
+    throw badConfig("bumping the revision and marking all older ones as compacted go together: set both or neither");
   }
   await requireEmpty(world);
   const initial = initialStateOf(world, options, options.peerUrl);
@@ -90,11 +90,11 @@ export async function restoreDataDir(
   const clusterId = restoredClusterId(world, initial.clusterId, data);
   if ([initial.clusterId, clusterId].includes(snapshot.peerClusterId)) {
     throw badConfig(
-      `the new cluster would have the id of the old one (${formatId(snapshot.peerClusterId)}), and members of both could meet: choose another cluster token`,
+      `the new cluster would have the id of the old one (${formatId(snapshot.peerClusterId)}), and members of both could connect to each other: choose another cluster token`,
     );
   }
   if (!Number.isSafeInteger(revision)) {
-    throw badConfig(`revision ${snapshot.revision} cannot be raised by ${bumpRevision}`);
+    throw badConfig(`revision ${snapshot.revision} cannot be bumped by ${bumpRevision}`);
   }
   const restored = { memberId: initial.memberId, revision, snapshot };
   const lock = await disk.lock();
@@ -102,7 +102,7 @@ export async function restoreDataDir(
     if ((await probeDataDir(disk)) === "present") {
       throw new StoreError("DATA_DIR_IN_USE", {
         message:
-          "quorate: the data directory is in use: another process has just created a member in it; use that member, or give another directory",
+          "quorate: the data directory is in use: another process has just created a member in it; use that member, or use another directory",
       });
     }
     await createDataDir(disk, {
@@ -176,7 +176,7 @@ async function* recordsOf(
   const found = meta ?? { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
   if (found.revision !== expected.revision) {
     throw new StoreError("SNAPSHOT_CORRUPT", {
-      message: `quorate: the snapshot cannot be used: its head says revision ${expected.revision}, but its state is at revision ${found.revision}`,
+      message: `quorate: the snapshot cannot be used: its header says revision ${expected.revision}, but its state is at revision ${found.revision}`,
     });
   }
   const revision = found.revision + bumpRevision;

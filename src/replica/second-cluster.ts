@@ -69,7 +69,10 @@ export class SecondClusterGuard {
   async listenIfStoppedBefore(): Promise<void> {
     const { clock, disk, log, replica } = this.#o;
     if (!(await disk.exists(MARKER))) return;
-    log.warn({ waitMs: LISTEN_MS }, "another cluster has dialled this member before: waiting whether it does so again");
+    log.warn(
+      { waitMs: LISTEN_MS },
+      "another cluster has connected to this member before: waiting to see if it connects again",
+    );
     await Promise.race([sleep(clock, LISTEN_MS), replica.stopped]);
     if (this.#isStopping) await replica.stopped;
     else if (replica.isRunning) await disk.remove(MARKER);

@@ -166,7 +166,7 @@ export class SnapshotSender {
         while (sent - acknowledged >= WINDOW && finished === undefined && !sending.isAborted) await progress();
         if (sending.isAborted) return "aborted";
         if (finished !== undefined)
-          throw new StoreError("CONNECTION_LOST", { message: `the receiver said: ${finished}` });
+          throw new StoreError("CONNECTION_LOST", { message: `the receiver responded: ${finished}` });
         connection.send(framed(FRAME.chunk, chunk));
         sent += 1;
       }
@@ -287,7 +287,7 @@ class IncomingSnapshot {
     this.#work = this.#work
       .then(() => this.#handle(kind, bytes))
       .catch((error) => {
-        this.#world.log.warn({ from: this.#from, error: String(error) }, "a snapshot was refused");
+        this.#world.log.warn({ from: this.#from, error: String(error) }, "rejected a snapshot");
         return this.#finish(isError(error) ? error.message.slice(0, 100) : "failed");
       })
       .finally(() => {
@@ -305,7 +305,7 @@ class IncomingSnapshot {
       this.#timer = pauseAwareTimeout(
         clock,
         this.#stallTimeoutMs,
-        () => void this.#end(`no word for ${this.#stallTimeoutMs} ms`),
+        () => void this.#end(`nothing received for ${this.#stallTimeoutMs} ms`),
       );
       return;
     }

@@ -108,7 +108,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   maxWatchers: positive,
   autoCompactionMode: oneOf<"periodic" | "revision">({ periodic: true, revision: true }),
   autoCompactionRetention: schema(
-    "a number or text",
+    "a number or a string",
     (value) => typeof value === "string" || typeof value === "number",
   ),
   autoCompactionIntervalMs: aboveZero,

@@ -137,7 +137,7 @@ export function decodeRevision(main: number, record: RevisionRecord, at: number 
 /** The index at which the value begins. The key ends at `end`. */
 function valueAtOf(bytes: Uint8Array, at: number, end: number): number {
   const valueAt = end + ((bytes[at]! & HAS_LEASE) === 0 ? 16 : 24);
-  if (valueAt > bytes.length) throw malformed("a record that ends early");
+  if (valueAt > bytes.length) throw malformed("a truncated record");
   return valueAt;
 }
 
@@ -188,7 +188,7 @@ export function decodeHead(recordKey: Uint8Array, bytes: Uint8Array): RecordHead
     return { key, main, sub, create: 0, version: 0, lease: NO_LEASE };
   }
   const hasLease = (bytes[0]! & HAS_LEASE) !== 0;
-  if (end + (hasLease ? 24 : 16) > bytes.length) throw malformed("a record that ends early");
+  if (end + (hasLease ? 24 : 16) > bytes.length) throw malformed("a truncated record");
   const version = counterAt(bytes, end + 8);
   if (version === 0) throw malformed("a version of 0");
   const lease = hasLease ? (viewOf(bytes).getBigInt64(end + 16) as LeaseId) : NO_LEASE;
@@ -196,13 +196,13 @@ export function decodeHead(recordKey: Uint8Array, bytes: Uint8Array): RecordHead
 }
 
 function endOfKey(bytes: Uint8Array, at: number): number {
-  if (bytes.length < at + 5) throw malformed("a record that ends early");
+  if (bytes.length < at + 5) throw malformed("a truncated record");
   const head = bytes[at]!;
   // An unknown flag may change the meaning of what follows, so treat it as an unknown format.
   const known = head & TOMBSTONE ? TOMBSTONE | EXPIRED : HAS_LEASE;
   if ((head & 0xf0) !== REVISION_FORMAT || (head & 0x0f & ~known) !== 0) throw tooNew("revision", head >> 4);
   const end = at + 5 + get32(bytes, at + 1);
-  if (end > bytes.length) throw malformed("a record that ends early");
+  if (end > bytes.length) throw malformed("a truncated record");
   return end;
 }
 
@@ -605,7 +605,7 @@ function idOf<T>(key: Uint8Array, read: (reader: ByteReader) => T): T {
 }
 
 function malformed(what: string, cause?: unknown): StoreError {
-  return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is damaged: ${what}`, cause });
+  return new StoreError("STATE_CORRUPT", { message: `quorate: the state database is corrupt: ${what}`, cause });
 }
 
 function missing(main: number, sub: number): StoreError {

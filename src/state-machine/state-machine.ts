@@ -222,7 +222,7 @@ export class StateMachineLoader {
     const clientSessions = yield* loadClientSessions(this.#clients, budget);
     if (this.#highestRevision > this.#meta.revision) {
       throw new StoreError("STATE_CORRUPT", {
-        message: `quorate: the state database is damaged: it has revision ${this.#highestRevision}, but should end at ${this.#meta.revision}`,
+        message: `quorate: the state database is corrupt: it has revision ${this.#highestRevision}, but should end at ${this.#meta.revision}`,
       });
     }
     return new StateMachine(options, {
@@ -699,7 +699,7 @@ function* requireComplete<R>(resultLimit: ResultLimit, slices: Slices<R>): Slice
   const result = yield* slices;
   if (!resultLimit.exceeded) return result;
   throw new StoreError("RESPONSE_TOO_LARGE", {
-    message: `quorate: the answer is larger than ${RESPONSE_BYTES_MAX >>> 20} MiB, the most that a member sends`,
+    message: `quorate: the response is larger than ${RESPONSE_BYTES_MAX >>> 20} MiB, the maximum that a member sends`,
   });
 }
 

@@ -3,7 +3,7 @@ import { type ErrorDetails, StoreError } from "../base/errors.ts";
 
 export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {
   return new StoreError("WAL_CORRUPT", {
-    message: `quorate: the write-ahead log is damaged: ${what}`,
+    message: `quorate: the write-ahead log is corrupt: ${what}`,
     details,
     cause,
   });
@@ -11,7 +11,7 @@ export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unk
 
 export function stateCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {
   return new StoreError("STATE_CORRUPT", {
-    message: `quorate: the state database is damaged: ${what}`,
+    message: `quorate: the state database is corrupt: ${what}`,
     details,
     cause,
   });
@@ -19,7 +19,7 @@ export function stateCorrupt(what: string, details: ErrorDetails = {}, cause?: u
 
 export function tooNew(what: string, version: number, known: number): StoreError {
   return new StoreError("FORMAT_TOO_NEW", {
-    message: `quorate: the data was written by a newer version: ${what} has format ${version}, this program knows up to ${known}. Start the newer version again`,
+    message: `quorate: the data was written by a newer version: ${what} has format ${version}, this version supports up to ${known}. Start the newer version again`,
     details: { version, known },
   });
 }

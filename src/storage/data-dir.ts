@@ -223,7 +223,7 @@ async function removeLeftovers(disk: Disk, generation: number, log: Logger): Pro
   for (const name of await disk.list("")) {
     const leftover = name === CREATING || (LEFTOVER_NAME.test(name) && name !== statePath(generation));
     if (!leftover) continue;
-    if (STATE_NAME.test(name)) log.info({ name, live: statePath(generation) }, "removing a state that is not live");
+    if (STATE_NAME.test(name)) log.info({ name, live: statePath(generation) }, "removing an obsolete state database");
     await disk.remove(name);
   }
 }

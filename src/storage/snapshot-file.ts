@@ -120,9 +120,9 @@ function encodeHead(head: SnapshotHead): Uint8Array {
 }
 
 function decodeHead(bytes: Uint8Array): SnapshotHead {
-  if (bytes.length < 1) throw corrupt("its head is malformed");
+  if (bytes.length < 1) throw corrupt("its header is malformed");
   if (bytes[0]! > VERSION) throw tooNew("the snapshot", bytes[0]!, VERSION);
-  if (bytes.length < HEADER_BYTES) throw corrupt("its head is malformed");
+  if (bytes.length < HEADER_BYTES) throw corrupt("its header is malformed");
   const view = viewOf(bytes);
   try {
     return {
@@ -135,7 +135,7 @@ function decodeHead(bytes: Uint8Array): SnapshotHead {
       serverVersion: decodeUtf8(bytes.subarray(HEADER_BYTES)),
     };
   } catch (cause) {
-    throw corrupt("its head is malformed", cause);
+    throw corrupt("its header is malformed", cause);
   }
 }
 
@@ -181,7 +181,7 @@ export async function* readSnapshotFile(
   const frame = (): Uint8Array | undefined => {
     if (buffered.length < 4) return undefined;
     const length = viewOf(buffered).getUint32(0);
-    if (length > CHUNK_BYTES) throw corrupt("a frame has an impossible length");
+    if (length > CHUNK_BYTES) throw corrupt("a frame has an invalid length");
     const taken = take(4 + length);
     if (taken === undefined) return undefined;
     digest.update(taken);
@@ -194,7 +194,7 @@ export async function* readSnapshotFile(
     if (!hasMagic) {
       const known = Math.min(buffered.length, MAGIC.length);
       if (!equalBytes(buffered.subarray(0, known), MAGIC.subarray(0, known))) {
-        throw corrupt("it is not a snapshot of quorate");
+        throw corrupt("it is not a quorate snapshot");
       }
       const magic = take(MAGIC.length);
       if (magic === undefined) continue;
@@ -215,7 +215,7 @@ export async function* readSnapshotFile(
     }
   }
   if (!reader.ended || head === undefined || buffered.length < DIGEST_BYTES) {
-    throw corrupt(`it ends early, after ${bytes} bytes`);
+    throw corrupt(`it is truncated, after ${bytes} bytes`);
   }
   const padding = buffered.subarray(0, -DIGEST_BYTES);
   if (padding.some((byte) => byte !== 0)) throw corrupt("there are bytes after its end");
@@ -223,7 +223,7 @@ export async function* readSnapshotFile(
   if (!equalBytes(buffered.subarray(-DIGEST_BYTES), digest.digest())) throw corrupt("its digest does not match");
   const meta = asCorrupt(() => reader.finish());
   if (meta.index !== head.index || meta.term !== head.term)
-    throw corrupt("its head and its state name different entries");
+    throw corrupt("its header and its state refer to different entries");
   return { ...head, hash: reader.crc, records: count, bytes };
 }
 

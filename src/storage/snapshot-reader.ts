@@ -63,7 +63,7 @@ export class SnapshotReader {
     if (this.ended) throw badStream("a chunk follows the end");
     if (chunk.kind === "end") {
       if (chunk.length !== this.#offset) throw badStream(`it has ${this.#offset} of ${chunk.length} bytes`);
-      if (chunk.crc !== this.crc) throw badStream("the checksum of the whole does not match");
+      if (chunk.crc !== this.crc) throw badStream("the overall checksum does not match");
       if (this.#held > 0) throw badStream("it ends within a record");
       this.ended = true;
       return;
@@ -80,7 +80,7 @@ export class SnapshotReader {
   /** Returns the record that describes the database. Throws `INVALID_REQUEST` if the snapshot is not complete. */
   finish(): StateMeta {
     if (!this.ended) throw badStream("it has no end");
-    if (this.#meta === undefined) throw badStream("the database's own record is missing");
+    if (this.#meta === undefined) throw badStream("the database's metadata record is missing");
     const difference = this.#meta.tally.describeMismatch(this.#found);
     if (difference !== undefined) throw badStream(difference);
     return this.#meta;
@@ -95,7 +95,7 @@ export class SnapshotReader {
       const keyBytes = view.getUint32(at);
       const storedBytes = view.getUint32(at + 4);
       if (keyBytes === 0 || keyBytes > PART_BYTES_MAX || storedBytes > PART_BYTES_MAX) {
-        throw badStream("a record has an impossible length");
+        throw badStream("a record has an invalid length");
       }
       const length = RECORD_HEADER_BYTES + keyBytes + storedBytes;
       if (bytes.length - at < length) {
@@ -133,7 +133,7 @@ export class SnapshotReader {
       return decodeMeta(stored, this.#path, this.#checksum);
     } catch (error) {
       // The checksum matched, so the sender wrote the record like this. Our own data is not corrupt.
-      if (StoreError.is(error, "STATE_CORRUPT")) throw badStream("the database's own record is malformed");
+      if (StoreError.is(error, "STATE_CORRUPT")) throw badStream("the database's metadata record is malformed");
       throw error;
     }
   }

@@ -123,7 +123,7 @@ export const statePath = (generation: number): string => `state-${generation}`;
 /** The error for a call that needs the state while a received snapshot replaces it. */
 export function installingSnapshot(): StoreError {
   return new StoreError("UNAVAILABLE", {
-    message: "quorate: this member is installing a snapshot of another member: try again, or ask another member",
+    message: "quorate: this member is installing a snapshot from another member: retry, or use another member",
   });
 }
 
@@ -471,7 +471,7 @@ export class StateBackend {
           visit(key, value);
         }
       }
-      const difference = metaSeen ? pin.meta.tally.describeMismatch(found) : "its own record is missing";
+      const difference = metaSeen ? pin.meta.tally.describeMismatch(found) : "its metadata record is missing";
       if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
       if (pin.meta !== this.#meta) return;
       this.#recordBytes = bytes;
@@ -974,6 +974,6 @@ export async function createState(
 
 function readMeta(database: Database, path: string, checksum: Checksum): StateMeta {
   const stored = database.getSync(META_KEY);
-  if (stored === undefined) throw stateCorrupt(`${path}: its own record is missing`);
+  if (stored === undefined) throw stateCorrupt(`${path}: its metadata record is missing`);
   return decodeMeta(stored, path, checksum);
 }

@@ -39,7 +39,7 @@ export function decodeMeta(stored: Uint8Array, path: string, checksum: Checksum)
       tally: KeyspaceChecksum.decode(payload, 17),
     };
   } catch (error) {
-    throw stateCorrupt(`${path}: its own record is malformed`, {}, error);
+    throw stateCorrupt(`${path}: its metadata record is malformed`, {}, error);
   }
 }
 

@@ -387,7 +387,7 @@ export class ValueLog implements SegmentObserver {
         .then(() => this.#remove(segment))
         .catch((error) => {
           const fields = { path: pathOf(segment.name), error: String(error) };
-          this.#o.log?.warn(fields, "could not remove a segment of values: the next start removes it");
+          this.#o.log?.warn(fields, "could not remove a value log segment: the next start removes it");
         });
     }
     return this.#removing;

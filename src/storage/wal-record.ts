@@ -180,10 +180,10 @@ export function decodeRecord(key: Uint8Array, bytes: Uint8Array, checksum: Check
 }
 
 function readRecord(r: ByteReader): WalRecord {
-  if (r.u8() !== RECORD_VERSION) throw new RangeError("its head is malformed");
+  if (r.u8() !== RECORD_VERSION) throw new RangeError("its header is malformed");
   const flags = r.u8();
   if (flags > ALL_FLAGS) throw new RangeError(`unknown flags: ${flags}`);
-  if (r.u16() !== 0) throw new RangeError("its head is malformed");
+  if (r.u16() !== 0) throw new RangeError("its header is malformed");
   r.u32(); // the checksum of the previous record
   const identity = { memberId: r.member(), clusterId: clusterId(r.u64()), incarnation: r.counter() };
   const generation = r.counter();

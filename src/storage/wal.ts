@@ -228,7 +228,7 @@ export class Wal {
       state.spans.push({ from: first, number });
     }
     if (this.#compactTo !== undefined) {
-      if (this.#compactTo.index > state.last.index) fail("K1", `release past the log's end ${state.last.index}`);
+      if (this.#compactTo.index > state.last.index) fail("K1", `compaction past the log's end ${state.last.index}`);
       state.base = this.#compactTo;
       this.#compactTo = undefined;
       const gone = this.#spansBelow(state.base);
@@ -266,7 +266,7 @@ export class Wal {
 
   #truncateFrom(from: number): void {
     const { state, base } = { state: this.#state, base: this.#state.base };
-    if (from <= base.index) fail("V3", `a cut at ${from} is not above the base ${base.index}`);
+    if (from <= base.index) fail("V3", `a truncation at ${from} is not above the base ${base.index}`);
     while (state.spans.length > 0 && state.spans.at(-1)!.from >= from) state.spans.pop();
     // The term of the new last entry is not known here, so use the base's. The core and recovery check the terms.
     state.last = from - 1 === base.index ? base : { index: logIndex(from - 1), term: base.term };
@@ -439,9 +439,9 @@ class Replay {
     }
     const before = this.#newest;
     if (before !== undefined) {
-      this.#failIf(number, record.hardState.term < before.hardState.term, "its term falls");
-      this.#failIf(number, record.identity.incarnation < before.identity.incarnation, "its incarnation falls");
-      this.#failIf(number, record.compacted.index < before.compacted.index, "its release point falls");
+      this.#failIf(number, record.hardState.term < before.hardState.term, "its term decreases");
+      this.#failIf(number, record.identity.incarnation < before.identity.incarnation, "its incarnation decreases");
+      this.#failIf(number, record.compacted.index < before.compacted.index, "its compaction index decreases");
       this.#failIf(number, record.oldest < before.oldest, "it needs an older record than the previous record did");
       const same =
         record.identity.memberId === before.identity.memberId &&
@@ -513,7 +513,7 @@ class Replay {
     let previous: EntryId = this.#entries.at(-1) ?? this.#base;
     for (const entry of above) {
       this.#failIf(number, entry.index !== previous.index + 1, `entry ${entry.index} follows entry ${previous.index}`);
-      this.#failIf(number, entry.term < previous.term, `the term of entry ${entry.index} falls`);
+      this.#failIf(number, entry.term < previous.term, `the term of entry ${entry.index} decreases`);
       this.#entries.push(entry);
       previous = entry;
     }

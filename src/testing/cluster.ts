@@ -176,7 +176,7 @@ export class SimulatedCluster implements FaultControls {
       this.failures.push(`${name} ${how}: ${code ?? ""} ${String(error)} ${describeCause(error)}`);
       return;
     }
-    this.#note("ended by a fault", name, `${how}: ${code}`);
+    this.#note("stopped by a fault", name, `${how}: ${code}`);
     this.kill(name, "process");
     if (isCorrupt && CORRUPTION_ERRORS.includes(code)) void this.replace(name);
   }

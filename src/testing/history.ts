@@ -189,7 +189,8 @@ export function operationsOf(records: readonly { readonly type: string }[]): Ope
       continue;
     }
     const invocation = open.get(record.op);
-    if (invocation === undefined) throw new RangeError(`history: operation ${record.op} ends without having begun`);
+    if (invocation === undefined)
+      throw new RangeError(`history: operation ${record.op} completes without an invocation`);
     if (record.type === "ok") {
       open.set(record.op, { ...invocation, returned: record.time, outcome: "ok", result: record.result });
     } else if (record.type === "fail") {
@@ -203,6 +204,7 @@ export function operationsOf(records: readonly { readonly type: string }[]): Ope
 
 export function describeOperation(operation: Operation): string {
   const end = operation.returned === Infinity ? "?" : operation.returned.toFixed(1);
-  const response = operation.result === undefined ? (operation.error ?? "no answer") : JSON.stringify(operation.result);
+  const response =
+    operation.result === undefined ? (operation.error ?? "no response") : JSON.stringify(operation.result);
   return `#${operation.op} client ${operation.process} [${operation.invoked.toFixed(1)}, ${end}] ${JSON.stringify(operation.request)} -> ${response}`;
 }

@@ -170,7 +170,7 @@ export class Nemesis {
     const known: readonly string[] = [...FAULT_KINDS, "leader pause", ...Object.keys(options.custom ?? {})];
     const unknown = options.kinds?.find((kind) => !known.includes(kind));
     if (unknown !== undefined) {
-      throw badConfig(`there is no fault "${unknown}"`);
+      throw badConfig(`unknown fault "${unknown}"`);
     }
     this.kinds = options.kinds ?? drawKinds(options.random);
   }

@@ -261,7 +261,7 @@ export class Host {
    * @internal
    */
   boot(log: Logger = silent): ProcessWorld {
-    if (this.#lifeGate !== undefined) throw new Error(`simulation: ${this.name} is running already`);
+    if (this.#lifeGate !== undefined) throw new Error(`simulation: ${this.name} is already running`);
     const life = new Gate(this.#world.clock);
     this.#lifeGate = life;
     const boot = ++this.#boots;

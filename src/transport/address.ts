@@ -45,7 +45,7 @@ function parse(url: string): URL | undefined {
 /** Throws `BAD_CONFIG` if the address has a path, because only the address of a proxy can have one. */
 export function parseListenAddress(url: string): Address {
   const address = parseAddress(url);
-  if (address.path !== "") throw badConfig(`cannot listen on ${url}: an address to listen on has no path`);
+  if (address.path !== "") throw badConfig(`cannot listen on ${url}: a listen address cannot have a path`);
   return address;
 }
 
@@ -56,8 +56,8 @@ export function noCertificate(url: string): StoreError {
 /** Checks an address that the member advertises. Throws `BAD_CONFIG` if nobody can connect to it. */
 export function parseReachableAddress(url: string): Address {
   const address = parseAddress(url);
-  if (isUnspecified(address.host)) throw badConfig(`nobody can reach a member at ${url}: it only says where to listen`);
-  if (address.port === 0) throw badConfig(`nobody can reach a member at ${url}: it has no port`);
+  if (isUnspecified(address.host)) throw badConfig(`cannot advertise ${url}: it is only a listen address`);
+  if (address.port === 0) throw badConfig(`cannot advertise ${url}: it has no port`);
   return address;
 }
 

@@ -90,7 +90,7 @@ export interface ClientChannel extends Channel {
   retire(): void;
 }
 
-const RETIRED = "the client turned to another member";
+const RETIRED = "the client switched to another member";
 /** At each tick, the channel checks for silence. There are at least this many ticks in `keepAliveTimeMs`. */
 const TICKS = 2;
 const TICK_MAX_MS = 2_500;
@@ -138,7 +138,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
     const unavailable = (why: string, cause?: unknown): StoreError =>
       new StoreError("UNAVAILABLE", { message: `quorate: ${connection.remote} ${why}`, cause });
     const timer = pauseAwareTimeout(options.clock, options.timeoutMs, () =>
-      fail(unavailable(`did not answer within ${options.timeoutMs} ms`)),
+      fail(unavailable(`did not respond within ${options.timeoutMs} ms`)),
     );
     connection.onClose = (reason) => fail(unavailable(`closed the connection: ${reason}`));
     connection.onFrame = (frame) => {
@@ -151,7 +151,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
         if (hello === undefined) throw new RangeError("an empty frame");
       } catch (error) {
         const why = messageOf(error);
-        fail(StoreError.is(error) ? error : unavailable(`does not answer as a quorate server: ${why}`, error));
+        fail(StoreError.is(error) ? error : unavailable(`is not a quorate server: ${why}`, error));
         return;
       }
       timer.cancel();
@@ -287,7 +287,7 @@ class SocketChannel implements ClientChannel {
     const bytes = encodeUtf8(token);
     if (bytes.length >= LOGIN_BYTES_MAX) {
       throw new StoreError("UNAUTHENTICATED", {
-        message: `quorate: the token has ${bytes.length} bytes, and a member takes less than ${LOGIN_BYTES_MAX}`,
+        message: `quorate: the token has ${bytes.length} bytes, and a member accepts less than ${LOGIN_BYTES_MAX}`,
       });
     }
     const writer = new FrameWriter(128);
@@ -298,7 +298,7 @@ class SocketChannel implements ClientChannel {
   /** Returns an error after which the client retries the call on a new connection, and authenticates there. */
   #reauthenticate(): StoreError {
     this.#clock.defer(() => this.retire());
-    return new StoreError("CONNECTION_LOST", { message: "quorate: the login is no longer valid" });
+    return new StoreError("CONNECTION_LOST", { message: "quorate: the auth token is no longer valid" });
   }
 
   /** Reports the member's limit, which may be lower than that of this channel. */
@@ -464,8 +464,8 @@ class SocketChannel implements ClientChannel {
       decodeFrame(frame, (message) => this.#onMessage(message));
     } catch (error) {
       const why = messageOf(error);
-      this.#log.warn({ remote: this.#connection.remote, error: why }, "malformed answer");
-      this.#finish("CONNECTION_LOST", `the server sent a malformed answer: ${why}`);
+      this.#log.warn({ remote: this.#connection.remote, error: why }, "malformed response");
+      this.#finish("CONNECTION_LOST", `the server sent a malformed response: ${why}`);
     }
   };
 
@@ -529,7 +529,7 @@ class SocketChannel implements ClientChannel {
         return;
       }
       default:
-        throw new RangeError("an answer to a watch stream");
+        throw new RangeError("a call response on a watch stream");
     }
   }
 
@@ -572,7 +572,7 @@ class SocketChannel implements ClientChannel {
   }
 
   #lost(): void {
-    this.#finish("CONNECTION_LOST", "the connection was lost: the server is silent");
+    this.#finish("CONNECTION_LOST", "the connection was lost: keep-alive timed out");
   }
 
   #finish(code: "CONNECTION_LOST" | "CANCELLED", why: string): void {

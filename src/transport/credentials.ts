@@ -16,7 +16,7 @@ export interface SecretWait {
 export async function externalToken(source: SecretSource, waiting: SecretWait): Promise<string> {
   // A token from a file often ends with a line break.
   const token = (await secretOf(source, "token", waiting)).trim();
-  if (!TOKEN.test(token)) throw noSecret("token", "returned characters that no token has");
+  if (!TOKEN.test(token)) throw noSecret("token", "returned characters that are invalid in a token");
   return token;
 }
 
@@ -47,12 +47,12 @@ function secretOf(
     });
     const forget = onceAborted(signal, () => {
       timer.cancel();
-      fail("was not asked, because the client is closed");
+      fail("was not called, because the client is closed");
     });
     Promise.resolve()
       .then(source)
       .then(
-        (given: unknown) => (typeof given === "string" ? resolve(given) : reject(noSecret(what, "returned no text"))),
+        (given: unknown) => (typeof given === "string" ? resolve(given) : reject(noSecret(what, "returned no string"))),
         (error: unknown) => fail(`failed: ${messageOf(error)}`, error),
       )
       // The application may throw an object that cannot be converted to text, and then `messageOf` throws too.

@@ -184,12 +184,12 @@ export class Handshake {
   #read(frame: Uint8Array): void {
     const hasHello = this.#proven || this.#expects === "welcome";
     if (frame.length > (hasHello ? HANDSHAKE_BYTES_MAX : UNPROVEN_BYTES_MAX)) throw new RangeError("frame too large");
-    if (!isHandshakeFrame(frame)) throw new RangeError("not a frame of a handshake");
+    if (!isHandshakeFrame(frame)) throw new RangeError("not a handshake frame");
     const view = viewOf(frame);
     const version = view.getUint16(4);
     if (version !== HANDSHAKE_VERSION) {
       throw new StoreError("PROTOCOL_VERSION", {
-        message: `this member speaks protocol version ${HANDSHAKE_VERSION}, not ${version}`,
+        message: `this member uses protocol version ${HANDSHAKE_VERSION}, not ${version}`,
         details: { version },
       });
     }
@@ -221,7 +221,7 @@ export class Handshake {
         this.#expects = this.#isForMessages ? "hello" : "ready";
         return;
       case "welcome":
-        if (frame.length < HEAD + PROOF) throw new RangeError("cut short");
+        if (frame.length < HEAD + PROOF) throw new RangeError("truncated");
         this.#verify("accepting", frame.subarray(HEAD, HEAD + PROOF));
         this.#admit();
         if (!this.#isForMessages) {
@@ -286,7 +286,7 @@ export class Handshake {
       }
       if (from === self.id) {
         throw new StoreError("MEMBER_MISMATCH", {
-          message: `the caller claims to be this very member, ${formatId(self.id)}`,
+          message: `the caller claims to be this member, ${formatId(self.id)}`,
         });
       }
     }
@@ -311,7 +311,7 @@ export class Handshake {
     const from = memberId(view.getBigUint64(HEAD + 9));
     if (this.#purpose !== "query" && from !== this.#target) {
       throw new StoreError("MEMBER_MISMATCH", {
-        message: `member ${formatId(from)} answers, not ${formatId(this.#target!)}`,
+        message: `member ${formatId(from)} responded, not ${formatId(this.#target!)}`,
       });
     }
     this.#checkSecret(frame[HEAD]!);
@@ -336,7 +336,7 @@ export class Handshake {
     // of a WebSocket close reason.
     const cluster = `${formatId(ours)}, not ${formatId(theirs)}`;
     return new StoreError("CLUSTER_MISMATCH", {
-      message: `member ${formatId(this.#o.self.id)} is of cluster ${cluster} (docs/operations/backup-and-restore.md#restore)`,
+      message: `member ${formatId(this.#o.self.id)} belongs to cluster ${cluster} (docs/operations/backup-and-restore.md#restore)`,
     });
   }
 
@@ -344,7 +344,7 @@ export class Handshake {
     const ours = this.#o.secret === undefined ? 0 : 1;
     if (theirs === ours) return;
     throw new StoreError("UNAUTHENTICATED", {
-      message: ours === 1 ? "this member asks for a cluster secret" : "this member was given no cluster secret",
+      message: ours === 1 ? "this member requires a cluster secret" : "this member has no cluster secret configured",
     });
   }
 
@@ -382,7 +382,7 @@ export class Handshake {
         if (this.#readyReceived) this.#done();
       },
       (error: unknown) => {
-        const message = `the hello was refused: ${messageOf(error)}`;
+        const message = `the hello was rejected: ${messageOf(error)}`;
         this.reject(new StoreError(StoreError.is(error) ? error.code : "INVALID_REQUEST", { message, cause: error }));
       },
     );

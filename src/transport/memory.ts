@@ -177,8 +177,8 @@ export class MemoryNetwork {
       const fail = (why: string): void =>
         reject(new StoreError("UNAVAILABLE", { message: `quorate: could not connect to ${url}: ${why}` }));
       const timer = this.#clock.after(options.timeoutMs, () => {
-        here?.close("the dialling side gave up");
-        fail(`no answer within ${options.timeoutMs} ms`);
+        here?.close("cancelled by the caller");
+        fail(`no response within ${options.timeoutMs} ms`);
       });
       const lost = (a: string, b: string): boolean => context.link(a, b).cut || context.chance(context.link(a, b).loss);
       if (lost(from, to)) return;
@@ -328,7 +328,7 @@ class ConnectionEnd implements Connection {
   send(frame: Uint8Array): void {
     if (this.#state !== "open" || this.#out === undefined) return;
     if (this.#out.waitingBytes > this.#net.backlogBytes) {
-      this.close(`more than ${this.#net.backlogBytes} bytes wait for the other side`);
+      this.close(`more than ${this.#net.backlogBytes} bytes are queued for sending`);
       return;
     }
     this.#out.push({ kind: "frame", bytes: frame.slice() });

@@ -369,7 +369,7 @@ export class PeerMesh {
 
   #takeRequestedStream(from: MemberId, connection: Connection): void {
     const take = this.#peers.get(from)?.onRequestedStream;
-    if (take === undefined) release(connection, "CANCELLED: nobody waits for this stream any more");
+    if (take === undefined) release(connection, "CANCELLED: no caller is waiting for this stream any more");
     else take(connection);
   }
 
@@ -402,14 +402,14 @@ export class PeerMesh {
     this.#ticker?.cancel();
     // First abort the handshakes, because each failure sets a retry timer. Then cancel the timers.
     for (const handshake of [...this.#handshakes]) {
-      handshake.reject(new StoreError("STOPPED", { message: "this member closes" }));
+      handshake.reject(new StoreError("STOPPED", { message: "this member is closing" }));
     }
     for (const peer of this.#peers.values()) {
       peer.timer?.cancel();
       const { link } = peer;
       if (link === undefined) continue;
       peer.link = undefined;
-      release(link.connection, "STOPPED: this member closes");
+      release(link.connection, "STOPPED: this member is closing");
     }
     await this.#listener?.close();
   }
@@ -475,7 +475,7 @@ export class PeerMesh {
     network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS }).then(
       (connection) => {
         if (this.#closed !== undefined) {
-          connection.close("STOPPED: this member closes");
+          connection.close("STOPPED: this member is closing");
           failed(new StoreError("STOPPED"));
           return;
         }
@@ -502,7 +502,7 @@ export class PeerMesh {
 
   #accept(connection: Connection): void {
     if (this.#closed !== undefined) {
-      connection.close("STOPPED: this member closes");
+      connection.close("STOPPED: this member is closing");
       return;
     }
     const end = (): void => {
@@ -521,7 +521,7 @@ export class PeerMesh {
         else if (proven.purpose === "stream") this.#takeStream(proven.id, connection);
         else if (proven.purpose === "requested stream") this.#takeRequestedStream(proven.id, connection);
         else if (this.#o.onQuery !== undefined) this.#o.onQuery(connection);
-        else release(connection, "UNAVAILABLE: this member is itself waiting for the others");
+        else release(connection, "UNAVAILABLE: this member is still waiting for its peers");
       },
       onFailed: (error: StoreError, by: string) => {
         end();
@@ -568,10 +568,12 @@ export class PeerMesh {
     const { link } = peer;
     if (proven.purpose !== "messages" || link === undefined) return undefined;
     if (proven.incarnation < link.incarnation) {
-      return new StoreError("MEMBER_MISMATCH", { message: `a later run of ${formatId(proven.id)} is connected` });
+      return new StoreError("MEMBER_MISMATCH", {
+        message: `a newer incarnation of ${formatId(proven.id)} is connected`,
+      });
     }
     if (proven.incarnation === link.incarnation && link.regular && !regular) {
-      return new StoreError("UNAVAILABLE", { message: `${formatId(proven.id)} is connected already` });
+      return new StoreError("UNAVAILABLE", { message: `${formatId(proven.id)} is already connected` });
     }
     return undefined;
   }
@@ -580,8 +582,8 @@ export class PeerMesh {
     try {
       this.#o.onStream(from, connection);
     } catch (error) {
-      this.#o.log.error({ peer: formatId(from), error: String(error) }, "a stream could not be taken");
-      release(connection, "INTERNAL: the stream could not be taken");
+      this.#o.log.error({ peer: formatId(from), error: String(error) }, "a stream could not be accepted");
+      release(connection, "INTERNAL: the stream could not be accepted");
     }
   }
 
@@ -589,7 +591,7 @@ export class PeerMesh {
     const rejection = this.#rejectionOf(proven, regular);
     const peer = this.#peers.get(proven.id);
     if (rejection !== undefined || peer === undefined || this.#closed !== undefined) {
-      release(connection, `${rejection?.code ?? "STOPPED"}: ${rejection?.message ?? "this member closes"}`);
+      release(connection, `${rejection?.code ?? "STOPPED"}: ${rejection?.message ?? "this member is closing"}`);
       if (peer !== undefined) this.#scheduleRetry(peer);
       return;
     }
@@ -706,7 +708,7 @@ export class PeerMesh {
       if (now - link.since > STALL_WINDOW_MS) peer.stalls = 0;
       if (link.silentTicks >= SILENT_TICKS) {
         peer.stalls += 1;
-        this.#drop(peer, `no word for ${SILENT_TICKS * pingMs} ms`);
+        this.#drop(peer, `nothing received for ${SILENT_TICKS * pingMs} ms`);
       } else link.connection.send(pingFrame(PING, now));
     }
   }
@@ -735,7 +737,7 @@ export class PeerMesh {
     const text = `${error.code} ${error.message}`;
     if (text === peer.lastFailure) log.debug(fields, "still not connected to a peer");
     else if (isExpected) log.info(fields, "not connected to a peer");
-    else log.warn(fields, "a peer refused the connection, or was refused");
+    else log.warn(fields, "a peer connection was rejected");
     peer.lastFailure = text;
   }
 }

@@ -35,13 +35,13 @@ export class RejectionLog {
     }
     const fields = { remote, code, reason: message, by };
     if (this.#warned.has(text) || this.#warned.size >= WARNINGS_MAX) {
-      this.#log.debug(fields, "a connection was refused again");
+      this.#log.debug(fields, "rejected a connection again");
       return;
     }
     this.#warned.set(text, now);
     // Every `member replace` causes this rejection, and the removed member itself logs why. So it is not a warning
     // here.
     const level = code === "MEMBER_REMOVED" && by === "this side" ? "info" : "warn";
-    this.#log[level](fields, "a connection was refused");
+    this.#log[level](fields, "rejected a connection");
   }
 }

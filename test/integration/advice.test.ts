@@ -281,7 +281,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
     follow: async () => (await Node.open({ listenClientUrl: "ws://127.0.0.1:0" })).close(),
   },
   DATA_DIR_IN_USE: {
-    advice: "give another directory",
+    advice: "use another directory",
     provoke: ({ root }) => Node.open({ dir: join(root, "node") }),
     follow: async ({ root }) => (await Node.open({ dir: join(root, "another") })).close(),
   },

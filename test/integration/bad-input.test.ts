@@ -76,7 +76,7 @@ describe("a bad request", () => {
       "half a character",
       "INVALID_REQUEST",
       () => client.put("\ud800", "v"),
-      "quorate: the request is malformed: the key is not well-formed text",
+      "quorate: the request is malformed: the key is not a well-formed Unicode string",
     ],
     ["removal of an unknown member", "MEMBER_NOT_FOUND", () => client.members.remove(memberId(1n))],
   ];

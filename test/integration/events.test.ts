@@ -69,7 +69,7 @@ test("a program that waits for a store that does not run is told so, once", asyn
   expect(warned).not.toHaveBeenCalled();
   after(14, "call");
   after(30, "call");
-  expect(warned.mock.calls).toEqual([[expect.stringContaining("go on waiting")]]);
+  expect(warned.mock.calls).toEqual([[expect.stringContaining("keep waiting")]]);
 });
 
 /** Returns a list that gets each event of the tracing channel, with a copy of its context. */

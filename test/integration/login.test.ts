@@ -204,7 +204,7 @@ describe.each(["quorate", "etcd"] as const)(
       }, member);
       await client.put("a", "1");
       const mistaken = await holding(() => undefined as unknown as string, member);
-      const failed = { code: "UNAUTHENTICATED", message: expect.stringContaining("`token` returned no text") };
+      const failed = { code: "UNAUTHENTICATED", message: expect.stringContaining("`token` returned no string") };
       await expect(mistaken.get("a")).rejects.toMatchObject(failed);
     });
 
@@ -232,7 +232,10 @@ describe.each(["quorate", "etcd"] as const)(
 
     test("is told what is wrong with a token that no member can get", async () => {
       const member = await trusting();
-      const refused = { code: "UNAUTHENTICATED", message: expect.stringContaining("characters that no token has") };
+      const refused = {
+        code: "UNAUTHENTICATED",
+        message: expect.stringContaining("characters that are invalid in a token"),
+      };
       await expect((await holding("to\nken", member)).get("a")).rejects.toMatchObject(refused);
     });
 

@@ -49,7 +49,7 @@ describe("Node.open", () => {
     const first = await open({ dir });
     const error = await failure(Node.open({ dir }));
     expect(error.code).toBe("DATA_DIR_IN_USE");
-    expect(error.message).toContain("this process has it open already; use that member, or give another directory");
+    expect(error.message).toContain("this process has it open already; use that member, or use another directory");
     await first.client().put("still", "here");
   });
 

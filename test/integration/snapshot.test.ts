@@ -220,7 +220,7 @@ test(`a file that is short, damaged or foreign is refused by name, and nothing i
   await writeFile(spoilt, "PK\x03\x04 something else altogether, and long enough to be a head and a digest");
   await expect(snapshotStatus(spoilt)).rejects.toMatchObject({
     code: "SNAPSHOT_CORRUPT",
-    message: "quorate: the snapshot cannot be used: it is not a snapshot of quorate",
+    message: "quorate: the snapshot cannot be used: it is not a quorate snapshot",
   });
   expect(await readdir(root)).toEqual(["a.snap", "spoilt.snap"]);
 });

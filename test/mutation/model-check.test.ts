@@ -59,7 +59,7 @@ describe("the small cases find planted bugs of the Raft core", () => {
         ({ broken }) => broken?.promise,
         (error: Error) => error.message,
       );
-      expect(promise).toMatch(/^(quorate: an invariant was broken: )?[A-Z]\d+: /);
+      expect(promise).toMatch(/^(quorate: an invariant was violated: )?[A-Z]\d+: /);
     });
   }
 

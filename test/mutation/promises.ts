@@ -37,7 +37,7 @@ export function promiseOf(error: unknown): { readonly promise: string; readonly 
   const message = error instanceof Error ? error.message : String(error);
   if (message.includes("the group never comes to rest")) return { promise: `O11: ${RULES.O11}`, message };
   const rule = /^([A-Z]{1,2}\d+|(?:kv|lease|lock|once|start)-[a-z]+)\b/.exec(
-    message.replace(/^.*an invariant was broken: /s, ""),
+    message.replace(/^.*an invariant was violated: /s, ""),
   )?.[1];
   if (rule === undefined) return undefined;
   const name = RULES[rule];

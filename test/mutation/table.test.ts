@@ -35,7 +35,9 @@ describe("MUTANTS", () => {
 describe("promiseOf", () => {
   test("names the promise of a rule, and takes nothing else for one", () => {
     expect(promiseOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
-    expect(promiseOf("n1 stopped: INTERNAL quorate: an invariant was broken: V3: falls")?.promise).toBe("invariant V3");
+    expect(promiseOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.promise).toBe(
+      "invariant V3",
+    );
     expect(promiseOf(new TypeError("x is not a function"))).toBeUndefined();
   });
 });

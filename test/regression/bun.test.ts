@@ -44,7 +44,7 @@ it("with certificates, members on Bun speak TLS only, with clients and with each
   const put = { method: "POST", body: JSON.stringify({ key: "YQ==", value: "MQ==" }) };
   for (const place of [...places, `127.0.0.1:${port}`]) {
     const answer = await fetch(`http://${place}/v3/kv/put`, put);
-    expect([answer.status, await answer.text()]).toEqual([400, "only TLS is spoken here\n"]);
+    expect([answer.status, await answer.text()]).toEqual([400, "this port requires TLS\n"]);
   }
   const endpoints = [`wss://${places[0]}`];
   await using stranger = await connect({ endpoints, tls: { trustedCaFile } });

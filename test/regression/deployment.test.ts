@@ -45,7 +45,7 @@ test("a member that waits for the others passes the liveness probe, and has time
     await gone;
   });
   const line = JSON.parse(String(await once(member.stderr, "data")).split("\n")[0]!);
-  expect(line.msg).toContain("waits until every other member has answered");
+  expect(line.msg).toContain("waits until every other member has responded");
   // As `journalctl` shows it.
   expect(line.time).toMatch(/^\d{4}-\d\d-\d\dT/);
 

@@ -4,7 +4,7 @@ import { type Client, connect, Node } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { quorate, Running } from "../support/cli.ts";
 
-const MISSING = "1 of 3 members answers (n2). Nobody can write until n1 or n3 runs";
+const MISSING = "1 of 3 members responds (n2). There is no quorum until n1 or n3 runs";
 
 async function three(): Promise<readonly Node[]> {
   const names = ["n1", "n2", "n3"];

@@ -155,7 +155,7 @@ test("a member without an address for others refuses a second one, which could n
   await using node = await Node.open();
   const client = node.client();
   const added = client.members.add(["ws://127.0.0.1:1"]);
-  await expect(added).rejects.toThrow("start it again with --listen-peer-urls");
+  await expect(added).rejects.toThrow("restart it with --listen-peer-urls");
   await client.put("a", "1");
 });
 
@@ -183,7 +183,7 @@ test("if a machine has a new name, the error says how its member goes on with it
   const renamed = town.all.map(({ peerUrl }, i) => ({ name: `web${i + 1}`, peerUrl }));
   const dir = town.dir("n1");
   const opening = town.start("n1", renamed, { name: "web1", dir });
-  expect(await refusal(opening)).toMatch(/^DATA_DIR_MISMATCH .*To go on with its data, start it as n1/);
+  expect(await refusal(opening)).toMatch(/^DATA_DIR_MISMATCH .*To keep using its data, start it as n1/);
 }, 60_000);
 
 test("a script that adds a member again, because its first run was interrupted, hears how to go on", async () => {

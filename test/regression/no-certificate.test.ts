@@ -17,14 +17,14 @@ const { host } = new URL(member.clientUrl!);
 test("npm's etcd3 hears that a certificate is needed, and so does quorate's own client by gRPC", async () => {
   const rootCertificate = readFileSync(certs.client.trustedCaFile);
   const client = new Etcd3({ hosts: `https://${host}`, credentials: { rootCertificate } });
-  await expect(client.get("a")).rejects.toThrow("a certificate is needed here");
+  await expect(client.get("a")).rejects.toThrow("a certificate is required");
   client.close();
   const { trustedCaFile } = certs.client;
   const own = await connect({ endpoints: [`https://${host}`], protocol: "etcd", tls: { trustedCaFile } });
   const error = {
     code: "TLS_FAILED",
     outcome: "rejected",
-    message: expect.stringMatching(/a certificate is needed here$/),
+    message: expect.stringMatching(/a certificate is required$/),
   };
   await expect(own.put("a", "1")).rejects.toMatchObject(error);
   await own.close();
@@ -33,5 +33,5 @@ test("npm's etcd3 hears that a certificate is needed, and so does quorate's own 
 test("a client that speaks no TLS hears that it must", async () => {
   using client = new GrpcClient(host);
   const call = client.call("/etcdserverpb.KV/Range", ["RangeRequest", "RangeResponse"]);
-  await expect(call).rejects.toMatchObject({ code: 16, details: expect.stringMatching("only TLS is spoken here") });
+  await expect(call).rejects.toMatchObject({ code: 16, details: expect.stringMatching("this port requires TLS") });
 });

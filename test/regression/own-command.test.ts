@@ -25,7 +25,7 @@ it("`quorate doctor` and the page name the file and the command with which the m
   expect(launcher.stderr).toContain(`restart it with: ${command}\n`);
   const { stdout } = await quorate(["doctor", "--endpoints", endpoints], { cwd: temporaryDir() });
   expect(stdout).toContain(
-    `n2 does not answer\n  Start the member. If its data is lost, replace it. If nobody needs it, remove it.\n  ${command}\n`,
+    `n2 does not respond\n  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n  ${command}\n`,
   );
   const client = await openClient({ endpoints });
   // The page does the same in the browser.

@@ -88,7 +88,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("heading", { name: /^No response since \d.*These metrics are stale\.$/ }).waitFor();
     await page.getByRole("link", { name: "n2" }).click();
     await page.waitForURL(`${other!.clientUrl!.replace("ws:", "http:")}/ui/#/cluster`);
-    await page.getByText("n1 does not answer.").first().waitFor();
+    await page.getByText("n1 does not respond.").first().waitFor();
     // Nobody can write, but one sees what happened before.
     await page.getByRole("link", { name: "Changes" }).click();
     await page.getByText("Data may be stale.").waitFor();

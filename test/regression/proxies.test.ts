@@ -66,7 +66,7 @@ it("that passes no WebSockets on is what the client's error names", async () => 
   const { port } = proxy.address() as AddressInfo;
   for (const endpoint of [`127.0.0.1:${port}`, `ws://127.0.0.1:${port}`]) {
     await using client = await connect({ endpoints: [endpoint] });
-    await expect(client.get("a")).rejects.toThrow(/proxy at .* does not pass WebSockets on.*Upgrade/);
+    await expect(client.get("a")).rejects.toThrow(/proxy at .* does not forward WebSockets.*Upgrade/);
   }
   // As while the member behind it restarts: this passes.
   proxy.on("upgrade", (_, socket) => socket.end("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"));

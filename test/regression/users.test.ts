@@ -113,13 +113,13 @@ test("a refusal names the right that is missing, and etcd's clients get etcd's t
     code: "PERMISSION_DENIED",
     message: `etcdserver: permission denied: the user ann needs ${lack}`,
   });
-  const ownPlace = expect.stringMatching(/ needs the right to read the key "jobs\/nightly\/[0-9a-f]+"$/);
+  const ownPlace = expect.stringMatching(/ needs permission to read the key "jobs\/nightly\/[0-9a-f]+"$/);
   await expect(acquireLock(ann, "jobs/nightly")).rejects.toMatchObject({ message: ownPlace });
-  const read = needs('the right to read all keys that begin with "jobs/"');
+  const read = needs('permission to read all keys with the prefix "jobs/"');
   await expect(ann.get("jobs/", { prefix: true })).rejects.toMatchObject(read);
   await expect(ann.watch("jobs/", { prefix: true }).next()).rejects.toMatchObject(read);
   await expect(ann.put("jobs/other", "")).rejects.toMatchObject(needs('the right to write the key "jobs/other"'));
-  await expect(ann.request({ kind: "userList" })).rejects.toMatchObject(needs("the role root"));
+  await expect(ann.request({ kind: "userList" })).rejects.toMatchObject(needs("the root role"));
   const { host } = new URL(node.clientUrl!);
   const npm = new Etcd3({ hosts: host, auth: { username: "ann", password: PASSWORD } });
   onTestFinished(() => npm.close());

@@ -52,7 +52,7 @@ const MAX_CALL_BYTES = 64 << 20;
 const AUTH_TIMEOUT_MS = 60_000;
 /** While the member has no leader, the channel polls it at this interval. */
 const LEADER_POLL_MS = 500;
-const RETIRED = "quorate: the client turned to another member";
+const RETIRED = "quorate: the client switched to another member";
 
 /**
  * Authenticates, and requests the member's id and its leader. Rejects with the errors of a call, and with
@@ -113,7 +113,7 @@ class EtcdChannel implements ClientChannel {
       ping: () => caller.ping(),
       awaits: () => (this.#pending.size > 0 ? "responses" : this.#watches.size > 0 ? "events" : "nothing"),
       lost: () => {
-        this.#finish("CONNECTION_LOST", "quorate: the connection was lost: the server is silent");
+        this.#finish("CONNECTION_LOST", "quorate: the connection was lost: keep-alive timed out");
         caller.close();
       },
     });
@@ -129,7 +129,9 @@ class EtcdChannel implements ClientChannel {
     await this.#refreshLeader({ timeoutMs });
     // Only a quorate member responds without a cluster id. Over a WebSocket, it would not respond at all yet.
     if (this.clusterId === NO_CLUSTER) {
-      throw new StoreError("UNAVAILABLE", { message: "quorate: the member is new, and still waits for the others" });
+      throw new StoreError("UNAVAILABLE", {
+        message: "quorate: the member is new, and is still waiting for its peers",
+      });
     }
   }
 
@@ -311,7 +313,7 @@ class EtcdChannel implements ClientChannel {
         const failure = errorOfCall(status, fields);
         // A read changes nothing, so the outcome of its error is always "rejected".
         if (failure !== undefined) failed(call.changesNothing ? forCaller(failure, "rejected") : failure);
-        else if (responseBytes === undefined) lost("an answer without a message");
+        else if (responseBytes === undefined) lost("a response without a message");
         else {
           try {
             const response = method.response.decode(responseBytes);

@@ -9,7 +9,7 @@ export function errorOfCall(status: number, fields: Headers): StoreError | undef
   const code = fields["grpc-status"];
   if (code === undefined) {
     // A proxy responded, or the response was truncated.
-    const message = `quorate: the connection was lost: an answer that is not gRPC's (HTTP status ${status})`;
+    const message = `quorate: the connection was lost: the response is not gRPC (HTTP status ${status})`;
     return new StoreError("CONNECTION_LOST", { outcome: "unknown", message });
   }
   return Number(code) === GRPC.OK ? undefined : errorOf(Number(code), percentDecoded(fields["grpc-message"] ?? ""));
@@ -25,6 +25,6 @@ export function undecodableResponse(error: unknown, isRead: boolean): StoreError
   if (error instanceof GrpcError && error.code === GRPC.RESOURCE_EXHAUSTED) {
     return new StoreError("RESPONSE_TOO_LARGE", { outcome, cause: error });
   }
-  const message = `quorate: etcd's answer cannot be read: ${messageOf(error)}`;
+  const message = `quorate: etcd's response cannot be decoded: ${messageOf(error)}`;
   return new StoreError("INTERNAL", { outcome, message, cause: error });
 }

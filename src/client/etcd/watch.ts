@@ -195,7 +195,7 @@ export class EtcdWatch implements WatchStream {
       }
     };
     call.onEnd = (status, fields) => {
-      const message = "quorate: the connection was lost: etcd ended the stream";
+      const message = "quorate: the connection was lost: etcd closed the stream";
       this.end(errorOfCall(status, fields) ?? new StoreError("CONNECTION_LOST", { message }));
     };
     call.onAbort = (reason) =>

@@ -50,6 +50,6 @@ export const diagnosticsAndWarning: Observer = {
     unreachedSince ??= performance.now();
     if (performance.now() - unreachedSince < SILENCE_MS) return;
     hasWarned = true;
-    process.emitWarning(`${messageOf(event.error)}. Calls without a time limit go on waiting`);
+    process.emitWarning(`${messageOf(event.error)}. Requests without a timeout keep waiting`);
   },
 };

@@ -96,11 +96,11 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
 }
 
 const OPEN_IN_THIS_PROCESS =
-  "this process has it open already; use that member, or give another directory. " +
-  "If a framework loads your code again after each edit, keep the member in `globalThis`";
+  "this process has it open already; use that member, or use another directory. " +
+  "If a framework hot-reloads your code, keep the member in `globalThis`";
 
 const otherProcess = (name: string): string =>
-  `${name} has it open; stop that process, or connect to its member, or give another directory`;
+  `${name} has it open; stop that process, or connect to its member, or use another directory`;
 
 function inUse(why: string, cause?: unknown): StoreError {
   return new StoreError("DATA_DIR_IN_USE", { message: `quorate: the data directory is in use: ${why}`, cause });

@@ -561,7 +561,7 @@ export class NodeDisk implements Disk {
         const corruption = await findTableCorruption(directory);
         if (corruption !== undefined) {
           throw new StoreError("DISK_FAILED", {
-            message: `quorate: ${path} is damaged: ${corruption}`,
+            message: `quorate: ${path} is corrupt: ${corruption}`,
             details: { path, reason: "corrupt" },
           });
         }
@@ -648,7 +648,7 @@ export class NodeDisk implements Disk {
   }
 
   exists(path: string): Promise<boolean> {
-    return withDiskErrors("looking at", path, () => exists(this.#fullPath(path)));
+    return withDiskErrors("inspecting", path, () => exists(this.#fullPath(path)));
   }
 
   async list(path: string): Promise<readonly string[]> {
@@ -705,18 +705,18 @@ export class NodeDisk implements Disk {
     const mode = (await stat(this.#root).catch(() => undefined))?.mode ?? 0;
     if (isOpenToOthers(mode)) {
       // Only warn, like etcd: the directory may be shared on purpose.
-      this.#log.warn({ path: this.#root }, "other users can look into the data directory: chmod 700 closes it");
+      this.#log.warn({ path: this.#root }, "other users can access the data directory: restrict it with chmod 700");
     }
     // Node.js cannot detect the file system type on Windows.
     if (isWindows) return;
     if (process.platform === "darwin") {
       const risk =
-        "on macOS, fsync does not flush the drive's cache: after a power cut acknowledged writes may be missing (docs/operations/platforms.md)";
+        "on macOS, fsync does not flush the drive's cache: acknowledged writes may be missing after a power loss (docs/operations/platforms.md)";
       this.#log.warn({ path: this.#root }, risk);
       return;
     }
     if (isInContainer(this.#root, await readFile("/proc/self/mountinfo", "utf8").catch(() => ""))) {
-      const advice = "the data is deleted with this container: put the data directory on a volume that has a name";
+      const advice = "the data is deleted with this container: put the data directory on a named volume";
       this.#log.warn({ path: this.#root }, advice);
       return;
     }
@@ -724,7 +724,7 @@ export class NodeDisk implements Disk {
     if (found === undefined || isTrustedFileSystem(found.type)) return;
     this.#log.warn(
       { path: this.#root, type: `0x${found.type.toString(16)}` },
-      "the data directory is not on ext4, xfs or btrfs: after a power cut acknowledged writes may be missing (docs/operations/platforms.md)",
+      "the data directory is not on ext4, xfs or btrfs: acknowledged writes may be missing after a power loss (docs/operations/platforms.md)",
     );
   }
 

@@ -63,6 +63,6 @@ export function warnOnLowFdLimit(log: Logger, reserved: number): void {
   const clients = Math.max(0, maxFds - reserved - readdirSync("/dev/fd").length);
   log.warn(
     { limit: maxFds, clients },
-    `this process may have only ${maxFds} files and sockets open: there is room for about ${clients} clients, and others are refused (raise it with "ulimit -n")`,
+    `this process is limited to ${maxFds} file descriptors: that is enough for about ${clients} clients, and further ones are rejected (raise it with "ulimit -n")`,
   );
 }

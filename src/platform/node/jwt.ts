@@ -89,7 +89,7 @@ function isPublic(file: Buffer): boolean {
 }
 
 function secretKey(file: Buffer): Key {
-  if (isPublic(file)) throw new RangeError("public keys and certificates must be whole, and in the form PEM");
+  if (isPublic(file)) throw new RangeError("public keys and certificates must be complete, and in PEM format");
   // Editors end a file with a line break, on Windows of two bytes.
   const end = file.at(-1) !== 0x0a ? 0 : file.at(-2) === 0x0d ? 2 : 1;
   const secret = file.subarray(0, file.length - end);
@@ -101,7 +101,8 @@ function publicKey(pem: string): Key {
   if (pem.includes("PRIVATE KEY")) throw new RangeError("it is a private key, and a member needs only the public one");
   const parsed = createPublicKey(pem);
   const type = parsed.asymmetricKeyType;
-  if (type !== "rsa" && type !== "ec" && type !== "ed25519") throw new RangeError(`keys of type ${type} do not fit`);
+  if (type !== "rsa" && type !== "ec" && type !== "ed25519")
+    throw new RangeError(`keys of type ${type} are not supported`);
   const key = parsed.export({ type: "spki", format: "pem" });
   // "Ed25519" is the newer name (RFC 9864). fast-jwt verifies it if it is allowed, but its types do not list it.
   return type === "ed25519" ? { key, algorithms: ["EdDSA", "Ed25519" as Algorithm] } : { key };

@@ -122,7 +122,7 @@ async function corruptionOf(directory: string, tables: Tables): Promise<string |
     if (bytes === undefined) return `its table ${name} is missing`;
     if (bytes.length !== size) return `its table ${name} has ${bytes.length} bytes instead of ${size}`;
     const corruptAt = await firstCorruptBlock(bytes);
-    if (corruptAt !== undefined) return `its table ${name} is damaged at byte ${corruptAt}`;
+    if (corruptAt !== undefined) return `its table ${name} is corrupt at byte ${corruptAt}`;
   }
   return undefined;
 }
@@ -216,6 +216,6 @@ class SliceReader {
 
   skip(count: number): void {
     this.#at += count;
-    if (this.#at > this.#bytes.length) throw new RangeError("it ends early");
+    if (this.#at > this.#bytes.length) throw new RangeError("it is truncated");
   }
 }

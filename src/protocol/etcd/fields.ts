@@ -163,7 +163,7 @@ export const url: ProtobufField<string> = scalar({
 });
 
 function textOf(json: Json): string {
-  if (typeof json !== "string") throw new RangeError("not a text");
+  if (typeof json !== "string") throw new RangeError("not a string");
   return json;
 }
 
@@ -173,7 +173,7 @@ function textOf(json: Json): string {
  */
 export function oneOf<W extends string>(
   numbers: Readonly<Record<W, number>>,
-  makeError: () => Error = () => new RangeError("unknown word"),
+  makeError: () => Error = () => new RangeError("unknown enum value"),
 ): ProtobufField<W> {
   const words: (W | undefined)[] = [undefined];
   const names = ["NONE"];

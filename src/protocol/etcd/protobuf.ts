@@ -136,7 +136,7 @@ export class ProtobufReader extends protobuf.Reader {
   within<T>(read: () => T): T {
     const outer = this.len;
     const end = this.size() + this.pos;
-    if (end > outer) throw new RangeError("the message ends too early");
+    if (end > outer) throw new RangeError("the message is truncated");
     this.len = end;
     this.#depth += 1;
     if (this.#depth > DEPTH_MAX) throw new RangeError("nested too deeply");

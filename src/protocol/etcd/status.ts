@@ -123,7 +123,7 @@ const CODE_BY_PREFIX: readonly (readonly [string, ErrorCode])[] = [
   ["grpc: received message larger than max", "REQUEST_TOO_LARGE"],
   ["grpc: trying to send message larger than max", "RESPONSE_TOO_LARGE"],
   // A quorate member appends its own limit.
-  ["quorate: the answer is larger than", "RESPONSE_TOO_LARGE"],
+  ["quorate: the response is larger than", "RESPONSE_TOO_LARGE"],
   [ERRORS.TOO_MANY_KEYS.message, "TOO_MANY_KEYS"],
 ];
 

@@ -56,7 +56,7 @@ export function parseRetention(mode: string, retention: string | number | undefi
   }
   if (mode === "revision") {
     if (retention === undefined)
-      throw badConfig("autoCompactionMode revision needs autoCompactionRetention: how many to keep");
+      throw badConfig("autoCompactionMode revision needs autoCompactionRetention: the number of revisions to keep");
     const revisions = parseNumber(retention);
     if (revisions === undefined || !Number.isSafeInteger(revisions)) {
       throw badConfig(`autoCompactionRetention must be a number of revisions, not ${String(retention)}`);
@@ -68,8 +68,7 @@ export function parseRetention(mode: string, retention: string | number | undefi
   if (ms === undefined || ms > RETENTION_MAX_MS || (hours !== undefined && !Number.isSafeInteger(hours))) {
     throw badConfig(`autoCompactionRetention must be whole hours or a period such as 10m, not ${String(retention)}`);
   }
-  if (ms > 0 && ms < 1)
-    throw badConfig(`autoCompactionRetention must be a millisecond at least, not ${String(retention)}`);
+  if (ms > 0 && ms < 1) throw badConfig(`autoCompactionRetention must be at least 1 ms, not ${String(retention)}`);
   return ms === 0 ? undefined : { mode, ms };
 }
 
@@ -201,7 +200,7 @@ export class AutoCompactor implements ReplicaObserver {
           if (outcome.ok || outcome.error.code === "COMPACTED") {
             reached();
             log.info({ revision: to }, "automatic compaction applied");
-          } else log.warn({ revision: to, code: outcome.error.code }, "a compaction was refused; it is tried again");
+          } else log.warn({ revision: to, code: outcome.error.code }, "automatic compaction was rejected, retrying");
         },
         () => {}, // The next leader compacts.
       )

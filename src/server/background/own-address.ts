@@ -25,7 +25,7 @@ export async function recordOwnUrl(
   const own = await readOwnUrls(disk);
   // Directories of earlier versions do not have this file. Those versions recorded the address at every start.
   if (own !== undefined && !before.every((each) => own.includes(each))) {
-    log.info({ recorded: before, own: url }, "an operator recorded another peer address for this member: it stays");
+    log.info({ recorded: before, own: url }, "an operator has set a different peer URL for this member: keeping it");
     return;
   }
   if (before.some((each) => isSameAddress(each, url))) {

@@ -36,7 +36,7 @@ const WARN_AT = 0.8;
 /** Returns `Infinity` if there is no quota. Throws `BAD_CONFIG`. */
 export function quotaOf(quotaBackendBytes: number): number {
   if (!Number.isSafeInteger(quotaBackendBytes)) {
-    throw badConfig(`quotaBackendBytes must be a whole number, not ${quotaBackendBytes}`);
+    throw badConfig(`quotaBackendBytes must be an integer, not ${quotaBackendBytes}`);
   }
   if (quotaBackendBytes < 0) return Infinity;
   return quotaBackendBytes === 0 ? DEFAULT_BYTES : quotaBackendBytes;
@@ -71,7 +71,7 @@ export class QuotaEnforcer implements ReplicaObserver {
     if (this.#quota > LARGE_BYTES && this.#quota !== Infinity) {
       log.warn(
         { quotaBackendBytes, recommendedMax: LARGE_BYTES },
-        "the quota is larger than recommended: restarts and snapshots take long",
+        "the quota is larger than recommended: restarts and snapshots will be slow",
       );
     }
   }
@@ -129,7 +129,7 @@ export class QuotaEnforcer implements ReplicaObserver {
         indexBytes: machine.metrics.indexBytes,
         indexQuotaBytes: this.indexQuotaBytes,
       },
-      "out of space: writes are refused",
+      "quota exceeded: writes are rejected",
     );
     this.#propose("activate");
   }
@@ -147,7 +147,7 @@ export class QuotaEnforcer implements ReplicaObserver {
     if (isNear && !this.#warned) {
       this.#o.log.warn(
         { indexBytes, indexQuotaBytes: this.#keyQuota },
-        "the keys take much memory: writes will be refused at the limit",
+        "the key index is near its memory quota: writes will be rejected at the limit",
       );
     }
     this.#warned = isNear;

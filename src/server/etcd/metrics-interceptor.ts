@@ -26,7 +26,7 @@ export class Meter implements ListenerMetrics {
   readonly calls: CallMetrics[] = [];
   readonly handling: Histogram = new Histogram(
     "grpc_server_handling_seconds",
-    "time of a call of etcd's clients, until it was answered",
+    "latency of etcd API requests",
     0.001,
     14,
     (labels) => labels,

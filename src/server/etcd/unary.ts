@@ -94,7 +94,7 @@ export function unaryHandlers(service: Service): readonly GrpcHandler[] {
     defragment,
     hash,
     health,
-    alwaysReject(DOWNGRADE, GRPC.UNIMPLEMENTED, "quorate: a cluster's version cannot be lowered"),
+    alwaysReject(DOWNGRADE, GRPC.UNIMPLEMENTED, "quorate: the cluster version cannot be downgraded"),
   ];
 }
 

@@ -67,7 +67,7 @@ export class UiEndpoint {
    */
   readonly checkOrigin = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
     if (!isUiPath(path)) return undefined;
-    if (this.#mode === "off") return "this member serves no page";
+    if (this.#mode === "off") return "this member serves no web UI";
     const { allowedOrigins = [] } = this.#options;
     if (origin !== undefined && allowedOrigins.includes(origin)) return true;
     if (origin !== undefined && origin !== `${secure ? "https" : "http"}://${host}`)
@@ -112,14 +112,17 @@ export class UiEndpoint {
     return (request, identity, isAuthenticated = true) => {
       const requiredMode = request === "watch" ? "read" : ruleOf(request, "ui");
       if (requiredMode === "never" || UI_MODES.indexOf(requiredMode) > UI_MODES.indexOf(this.#mode)) {
-        const message = `quorate: the page may not do this here: the member's option "ui" is "${this.#mode}"`;
+        const message = `quorate: the web UI may not do this: the member's option "ui" is "${this.#mode}"`;
         throw new StoreError("PERMISSION_DENIED", { message });
       }
       // An unauthenticated caller changes nothing, and must not flood the log.
       if (request === "watch" || requiredMode !== "edit" || !isAuthenticated) return;
       const { kind } = request;
       const user = this.#service.userName(identity);
-      this.#service.log.info({ remote: connection.remote, user, kind, keys: keysOf(request) }, "a change by the page");
+      this.#service.log.info(
+        { remote: connection.remote, user, kind, keys: keysOf(request) },
+        "change made through the web UI",
+      );
     };
   }
 }
@@ -129,7 +132,7 @@ export type UiGuard = (request: Request | "watch", identity: Identity, isAuthent
 
 function sendUiFile(exchange: HttpExchange, file: UiFile | undefined, mode: UiMode, options: UiOptions): void {
   if (file === undefined) {
-    sendResponse(exchange, textResponse(404, "this build of quorate has no page\n"));
+    sendResponse(exchange, textResponse(404, "this build of quorate has no web UI\n"));
     return;
   }
   // Browsers accept gzip, but `curl` without `--compressed` does not.

@@ -207,13 +207,13 @@ export class ClientListener {
   async close(): Promise<void> {
     this.#closed = true;
     this.#ticker?.cancel();
-    for (const session of [...this.#sessions]) session.close("the server stops");
+    for (const session of [...this.#sessions]) session.close("the server is stopping");
     await this.#listener?.close();
   }
 
   #onConnection(connection: Connection): void {
     if (this.#closed) {
-      connection.close("the server stops");
+      connection.close("the server is stopping");
       return;
     }
     const guard = this.#o.page?.guard(connection);
@@ -323,10 +323,10 @@ class SocketSession {
   tick(): void {
     this.#idleTicks += 1;
     if (!this.#isHandshakeDone && this.#isEarly && this.#idleTicks > EARLY_TICKS) {
-      this.close("this member is new, and still waits for the other members");
+      this.close("this member is new, and is still waiting for its peers");
     } else if (!this.#isHandshakeDone && this.#idleTicks > this.#limits.handshakeTicks)
-      this.close("no greeting in time");
-    else if (this.#idleTicks > this.#limits.idleTicks) this.close("the client is silent");
+      this.close("handshake timed out");
+    else if (this.#idleTicks > this.#limits.idleTicks) this.close("keep-alive timed out");
   }
 
   announceLeader(): void {
@@ -381,7 +381,7 @@ class SocketSession {
     else this.#frameWeight += type === FROM_CLIENT.login ? TOKEN_WEIGHT : UNAUTHENTICATED_WEIGHT;
     if (this.#frameWeight > FRAME_MESSAGES_MAX) throw new RangeError("too many messages");
     if (!this.#isHandshakeDone) {
-      if (type !== FROM_CLIENT.hello) throw new RangeError("the first message is no hello");
+      if (type !== FROM_CLIENT.hello) throw new RangeError("the first message is not a hello");
       this.#onHello(message);
       return;
     }
@@ -411,7 +411,7 @@ class SocketSession {
         }
         return;
       case FROM_CLIENT.login:
-        if (message.length > LOGIN_BYTES_MAX) throw new RangeError("a malformed login");
+        if (message.length > LOGIN_BYTES_MAX) throw new RangeError("a malformed authentication frame");
         // With an invalid token, the next request fails.
         this.#identity = { token: decodeUtf8(message.subarray(1)) };
         this.#updateAuthentication();
@@ -469,7 +469,7 @@ class SocketSession {
     this.#idleTicks = 0;
     // Close only now: the client has the member's hello, from which it can see that the versions differ.
     if (version !== PROTOCOL_VERSION) {
-      this.close(`protocol version ${version} is not spoken here, only ${PROTOCOL_VERSION}`);
+      this.close(`protocol version ${version} is not supported, only ${PROTOCOL_VERSION}`);
       return;
     }
     if (this.#service.leader().member !== undefined) this.announceLeader();
@@ -477,7 +477,7 @@ class SocketSession {
 
   #onCall(message: Uint8Array): void {
     const call = get32(message, 1);
-    if (this.#calls.has(call) || this.#flows.has(call)) throw new RangeError("a call number that is in use");
+    if (this.#calls.has(call) || this.#flows.has(call)) throw new RangeError("a call id that is in use");
     const flags = message[9]!;
     if ((flags & ~(CANCELLABLE | HAS_OPERATION)) !== 0) throw new RangeError("unknown flag of a call");
     const operation = (flags & HAS_OPERATION) === 0 ? undefined : readOperation(message);
@@ -537,7 +537,7 @@ class SocketSession {
   }
 
   #onWatch(stream: number, flags: number, windowBytes: number): void {
-    if (this.#calls.has(stream) || this.#flows.has(stream)) throw new RangeError("a call number that is in use");
+    if (this.#calls.has(stream) || this.#flows.has(stream)) throw new RangeError("a call id that is in use");
     if ((flags & ~REQUIRE_LEADER) !== 0) throw new RangeError("unknown flag of a watch");
     if (windowBytes < 1 || windowBytes > WINDOW_BYTES_MAX) throw new RangeError("a window out of bounds");
     this.#updateAuthentication();
@@ -660,8 +660,8 @@ class SocketSession {
   #send(type: number, call: number, body: Uint8Array, rest?: Uint8Array): void {
     if (this.#closed) return;
     if (this.#backlog > this.#limits.maxBacklogBytes) {
-      this.#service.log.warn({ remote: this.#connection.remote }, "a client does not read its answers");
-      this.close("answers are not read");
+      this.#service.log.warn({ remote: this.#connection.remote }, "slow client: it does not read its responses");
+      this.close("responses are not read");
       return;
     }
     const writer = this.#write();

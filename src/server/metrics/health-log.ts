@@ -37,7 +37,7 @@ export class HealthLog {
   start(): void {
     const { clock, log } = this.#o;
     this.#timer = clock.every(ROUND_MS, () => {
-      this.#round().catch((error) => log.warn({ error: String(error) }, "could not look for trouble in the cluster"));
+      this.#round().catch((error) => log.warn({ error: String(error) }, "could not run the health checks"));
     });
   }
 
@@ -65,7 +65,7 @@ export class HealthLog {
     for (const [key, { id, text, action, command, on }] of now) {
       if (!this.#logged.has(key)) log.warn({ check: id, action, command, on }, text);
     }
-    for (const [key, { id, text }] of this.#logged) if (!now.has(key)) log.info({ check: id }, `no longer: ${text}`);
+    for (const [key, { id, text }] of this.#logged) if (!now.has(key)) log.info({ check: id }, `resolved: ${text}`);
     this.#logged = now;
   }
 }

@@ -8,27 +8,22 @@ import { RecentHistogram } from "./windowed-histogram.ts";
 export class MetricsSink implements Timings {
   readonly #write = new RecentHistogram(
     "quorate_write_duration_seconds",
-    "time of a write, from its arrival until it is applied; of every fourth write",
+    "write latency, from arrival until applied; samples every fourth write",
     0.001,
     14,
   );
-  readonly #fsync = new RecentHistogram(
-    "etcd_disk_wal_fsync_duration_seconds",
-    "time of one synchronous log write",
-    0.001,
-    14,
-  );
-  readonly #flush = new Histogram("etcd_disk_backend_commit_duration_seconds", "time of one state flush", 0.001, 14);
+  readonly #fsync = new RecentHistogram("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency", 0.001, 14);
+  readonly #flush = new Histogram("etcd_disk_backend_commit_duration_seconds", "state flush latency", 0.001, 14);
   readonly #roundTrip = new Histogram(
     "etcd_network_peer_round_trip_time_seconds",
-    "round trip to a peer",
+    "round-trip time to a peer",
     0.0001,
     16,
     "To",
   );
   readonly #range = new Histogram(
     "etcd_server_range_duration_seconds",
-    "time to read a range of keys, without the wait until it is linearizable",
+    "range read latency, excluding the wait for the read index",
     0.0001,
     20,
     "success",

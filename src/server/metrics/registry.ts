@@ -77,14 +77,14 @@ const counter = <V extends Value>(name: string, help: string, read: Read<V> | Co
 const SAMPLED: Table<keyof Sample> = {
   time: gauge(
     "quorate_clock_seconds",
-    "the time of day on this machine, in seconds since 1970",
+    "wall clock of this machine, as Unix time in seconds",
     ({ clock }) => clock.wallNow(),
     1e-3,
   ),
   hasLeader: gauge("etcd_server_has_leader", "1 if a leader is known", ({ replica }) =>
     Number(replica.soft.leader !== undefined),
   ),
-  isLeader: gauge("etcd_server_is_leader", "1 if this member leads", ({ replica }) =>
+  isLeader: gauge("etcd_server_is_leader", "1 if this member is the leader", ({ replica }) =>
     Number(replica.soft.role === "leader"),
   ),
   leaderChanges: counter(
@@ -99,12 +99,16 @@ const SAMPLED: Table<keyof Sample> = {
   ),
   ranges: counter("etcd_mvcc_range_total", "ranges served", "ranges"),
   keys: gauge("etcd_debugging_mvcc_keys_total", "live keys", "keys"),
-  leases: gauge("quorate_leases", "leases that exist", "leases"),
+  leases: gauge("quorate_leases", "active leases", "leases"),
   watchers: gauge("etcd_debugging_mvcc_watcher_total", "watchers", ({ watches }) => watches.watchers),
   dbSizeBytes: gauge("etcd_mvcc_db_total_size_in_bytes", "size of the state on disk", ({ status }) => status.diskBytes),
   dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
-  indexBytes: gauge("quorate_index_memory_bytes", "memory that the names and revisions of all keys take", "indexBytes"),
-  walSizeBytes: gauge("quorate_wal_size_bytes", "size of the log on disk", ({ status }) => status.walBytes),
+  indexBytes: gauge(
+    "quorate_index_memory_bytes",
+    "memory used by the key index: the names and revisions of all keys",
+    "indexBytes",
+  ),
+  walSizeBytes: gauge("quorate_wal_size_bytes", "size of the WAL on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
   writeP99Us: statOnly(({ recentP99: lately }) => lately.write * 1e6),
   fsyncP99Us: statOnly(({ recentP99: lately }) => lately.fsync * 1e6),
@@ -119,7 +123,7 @@ const SAMPLED: Table<keyof Sample> = {
   openFds: statOnly(({ process }) => process.openFds),
   leasesRenewed: counter(
     "etcd_debugging_lease_renewed_total",
-    "keep-alives that this member answered as the leader",
+    "lease keep-alives that this member handled as the leader",
     ({ leases }) => leases.renewed,
   ),
   leaseRenewalsFailed: counter(
@@ -127,8 +131,8 @@ const SAMPLED: Table<keyof Sample> = {
     "keep-alives that did not renew their lease",
     ({ leases }) => leases.renewalsFailed,
   ),
-  peersConnected: gauge("quorate_peers_connected", "peers with a connection", "peersConnected"),
-  fsyncStalls: counter("quorate_slow_disk_writes_total", "log writes longer than an election timeout", "fsyncStalls"),
+  peersConnected: gauge("quorate_peers_connected", "connected peers", "peersConnected"),
+  fsyncStalls: counter("quorate_slow_disk_writes_total", "WAL fsyncs longer than the election timeout", "fsyncStalls"),
 };
 
 /** 52 bits of a hash, so that the number stays exact. */
@@ -178,7 +182,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   peerCertificateExpiresAt: statOnly(({ process }) => process.peerCertificateExpiresAt),
   lastBackupAt: gauge(
     "quorate_last_backup_timestamp_seconds",
-    "when a client last saved a snapshot of this member, in seconds since 1970; 0 if none did since the start",
+    "when a client last saved a snapshot of this member, as Unix time in seconds; 0 if none since the member started",
     ({ snapshots }) => snapshots.lastBackupAt,
     1e-3,
   ),
@@ -203,12 +207,12 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   gauge("etcd_debugging_mvcc_watch_stream_total", "watch streams", ({ watches }) => watches.streams),
   gauge(
     "etcd_debugging_mvcc_slow_watcher_total",
-    "watchers that have not seen everything yet",
+    "unsynced watchers, which are still catching up",
     ({ watches }) => watches.slowWatchers,
   ),
   gauge(
     "quorate_client_sessions",
-    "clients registered for exactly-once writes",
+    "client sessions, for exactly-once writes",
     ({ counts }) => counts.clientSessions.clients,
   ),
   gauge(
@@ -218,10 +222,10 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   ),
   gauge(
     "quorate_client_session_result_bytes",
-    "results kept for repeated writes",
+    "results cached for retried writes",
     ({ counts }) => counts.clientSessions.resultBytes,
   ),
-  gauge("quorate_password_hashes_pending", "passwords that wait to be hashed", ({ passwords }) => passwords.pending),
+  gauge("quorate_password_hashes_pending", "pending password hashes", ({ passwords }) => passwords.pending),
   gauge("quorate_peers_known", "peers in the membership", "peersKnown"),
   gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ replica }) =>
     replica.machine.alarms.list.map(({ member, alarm }) => [
@@ -229,14 +233,14 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
       1,
     ]),
   ),
-  gauge("etcd_server_version", "1 for the release of etcd whose protocol is spoken", () => [
+  gauge("etcd_server_version", "1 for the etcd version whose API is served", () => [
     [`server_version="${ETCD_VERSION}"`, 1],
   ]),
   gauge("etcd_cluster_version", "1 for the version of the cluster, as etcd's clients see it", () => [
     [`cluster_version="${ETCD_CLUSTER_VERSION.replace(/\.\d+$/, "")}"`, 1],
   ]),
-  gauge("process_open_fds", "open files and sockets", ({ process }) => process.openFds || []),
-  gauge("process_max_fds", "the most open files and sockets", ({ process }) => process.maxFds || []),
+  gauge("process_open_fds", "open file descriptors", ({ process }) => process.openFds || []),
+  gauge("process_max_fds", "maximum number of open file descriptors", ({ process }) => process.maxFds || []),
   gauge(
     "quorate_event_loop_delay_max_seconds",
     "event loop delay in the last ten seconds, maximum",
@@ -248,75 +252,72 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   ),
   gauge(
     "quorate_certificate_expiry_timestamp_seconds",
-    "when the certificate shown to clients or peers ends, in seconds since 1970",
+    "when the certificate for clients or peers expires, as Unix time in seconds",
     ({ process }) =>
       Object.entries({ clients: process.clientCertificateExpiresAt, peers: process.peerCertificateExpiresAt }).flatMap(
         ([audience, at]) => (at === 0 ? [] : [[`shown_to="${audience}"`, at / 1_000]]),
       ),
   ),
 
-  counter("etcd_server_proposals_failed_total", "proposals that failed", "proposalsFailed"),
+  counter("etcd_server_proposals_failed_total", "failed proposals", "proposalsFailed"),
   counter("etcd_mvcc_put_total", "puts applied", "puts"),
   counter("etcd_mvcc_delete_total", "deletes applied", "deletes"),
   counter("etcd_mvcc_txn_total", "txns applied", "txns"),
   counter("etcd_debugging_lease_granted_total", "leases granted", "leasesGranted"),
-  counter("etcd_debugging_lease_revoked_total", "leases that ended, whatever ended them", "leasesRevoked"),
-  counter("etcd_debugging_server_lease_expired_total", "leases that ended by their time", "leasesExpired"),
+  counter("etcd_debugging_lease_revoked_total", "leases revoked, including expired ones", "leasesRevoked"),
+  counter("etcd_debugging_server_lease_expired_total", "leases expired", "leasesExpired"),
   counter(
     "quorate_client_sessions_registered_total",
-    "registrations of clients applied",
+    "client sessions registered",
     ({ counts }) => counts.clientSessions.registrations,
   ),
   counter(
     "quorate_deduplicated_writes_total",
-    "repeated writes answered without being applied again",
+    "retried writes that were deduplicated instead of applied again",
     ({ counts }) => counts.clientSessions.hits,
   ),
   counter(
     "quorate_watches_refused_total",
-    "watch streams refused because of too many watchers",
+    "watch streams rejected because of too many watchers",
     ({ watches }) => watches.rejected,
   ),
   counter(
     "quorate_auth_failures_total",
-    "logins refused for their name or password",
+    "authentication failures: wrong user name or password",
     ({ authenticator: logins }) => logins.failed,
   ),
   counter("quorate_snapshots_sent_total", "snapshots delivered to followers", "snapshotsSent"),
   counter("quorate_snapshots_installed_total", "snapshots installed", ({ status }) => status.snapshotsInstalled),
-  counter("grpc_server_started_total", "calls of etcd's clients, by gRPC or as JSON", ({ listeners }) =>
+  counter("grpc_server_started_total", "etcd API requests started, over gRPC or JSON", ({ listeners }) =>
     listeners.calls.map(({ labels, started }) => [labels, started]),
   ),
-  counter("grpc_server_handled_total", "calls of etcd's clients that were answered", ({ listeners }) =>
+  counter("grpc_server_handled_total", "etcd API requests completed", ({ listeners }) =>
     listeners.calls.flatMap(({ labels, handled }) =>
       handled.map((count, code) => [`grpc_code="${CODES[code]}",${labels}`, count] as const),
     ),
   ),
-  counter(
-    "etcd_server_client_requests_total",
-    "calls of etcd's clients, by the version that they name",
-    ({ listeners }) =>
-      [...listeners.requests].flatMap(([version, { unary, stream }]) => [
-        [`type="unary",client_api_version="${version}"`, unary] as const,
-        [`type="stream",client_api_version="${version}"`, stream] as const,
-      ]),
+  counter("etcd_server_client_requests_total", "etcd API requests, by client API version", ({ listeners }) =>
+    [...listeners.requests].flatMap(([version, { unary, stream }]) => [
+      [`type="unary",client_api_version="${version}"`, unary] as const,
+      [`type="stream",client_api_version="${version}"`, stream] as const,
+    ]),
   ),
   counter(
     "etcd_network_client_grpc_received_bytes_total",
-    "bytes from gRPC clients",
+    "bytes received from gRPC clients",
     ({ listeners }) => listeners.receivedBytes,
   ),
-  counter("etcd_network_client_grpc_sent_bytes_total", "bytes to gRPC clients", ({ listeners }) => listeners.sentBytes),
   counter(
-    "etcd_server_health_success",
-    "answers of /health that the member is healthy",
-    ({ listeners }) => listeners.healthy,
+    "etcd_network_client_grpc_sent_bytes_total",
+    "bytes sent to gRPC clients",
+    ({ listeners }) => listeners.sentBytes,
   ),
-  counter("etcd_server_health_failures", "answers of /health that it is not", ({ listeners }) => listeners.unhealthy),
-  counter("etcd_network_peer_sent_bytes_total", "bytes to a peer, without snapshots", byPeer("To", "sentBytes")),
+  counter("etcd_server_health_success", "successful /health checks", ({ listeners }) => listeners.healthy),
+  counter("etcd_server_health_failures", "failed /health checks", ({ listeners }) => listeners.unhealthy),
+  counter("etcd_network_peer_sent_bytes_total", "bytes sent to a peer, excluding snapshots", byPeer("To", "sentBytes")),
   counter(
     "etcd_network_peer_received_bytes_total",
-    "bytes from a peer, without snapshots",
+    "bytes received from a peer, excluding snapshots",
     byPeer("From", "receivedBytes"),
   ),
   counter(

@@ -47,7 +47,7 @@ export function leaseHandlers({
     },
     leases: async (request, { deadline, user }) => {
       if (request.by === "expiry" && request.startAfter !== undefined) {
-        throw malformedRequest("`after` needs the order by id");
+        throw malformedRequest("`startAfter` requires ordering by id");
       }
       // Only this member knows the caller, and only the leader knows the remaining TTLs.
       return answers.respond(await leases.handle({ ...request, user }, deadline));

@@ -74,7 +74,7 @@ export class MemberService {
     // The new member could never reach this one. It would still count towards the quorum, so all writes would fail.
     if (replica.peerUrl === undefined) {
       throw badConfig(
-        "this member has no address for other members: start it again with --listen-peer-urls (listenPeerUrl), then add the new one",
+        "this member has no peer URL: restart it with --listen-peer-urls (listenPeerUrl), then add the new one",
       );
     }
     const voters = votersOf(replica.machine.members());

@@ -1,7 +1,7 @@
 import type { Member } from "../../protocol/key-value.ts";
 
 export interface LostQuorum {
-  /** Such as "1 of 3 members answers (n2). Nobody can write until n1 or n3 runs". */
+  /** Such as "1 of 3 members responds (n2). There is no quorum until n1 or n3 runs". */
   readonly text: string;
   /** The members that do not respond. */
   readonly names: readonly string[];
@@ -14,9 +14,9 @@ export function lostQuorum(members: readonly Member[], isUp: (member: Member) =>
   const names = voters.filter((member) => !isUp(member)).map(nameOf);
   const lacking = Math.floor(voters.length / 2) + 1 - up.length;
   if (lacking <= 0) return undefined;
-  const responding = `${up.length} of ${voters.length} members ${up.length === 1 ? "answers" : "answer"}`;
+  const responding = `${up.length} of ${voters.length} members ${up.length === 1 ? "responds" : "respond"}`;
   const who = up.length === 0 ? "" : ` (${up.join(", ")})`;
-  return { text: `${responding}${who}. Nobody can write until ${needed(lacking, names)}`, names };
+  return { text: `${responding}${who}. There is no quorum until ${needed(lacking, names)}`, names };
 }
 
 function needed(count: number, names: readonly string[]): string {
@@ -30,5 +30,5 @@ function listed(names: readonly string[], word: string): string {
 
 /** A member that was added but never started has no name. */
 function nameOf({ name, peerUrls }: Member): string {
-  return name || (peerUrls[0] ?? "a member without a name");
+  return name || (peerUrls[0] ?? "an unstarted member");
 }

@@ -77,9 +77,9 @@ export class SnapshotSessions implements ReplicaObserver {
       if (session !== undefined) this.#close(session);
       return this.#result(session, EMPTY, true);
     }
-    if (session === undefined) throw invalid("this snapshot is over: nobody asked for it in time, or it was closed");
+    if (session === undefined) throw invalid("this snapshot session has timed out, or was closed");
     if (session.busy || request.part !== session.part) {
-      throw invalid("the parts of a snapshot come in order, one at a time");
+      throw invalid("the chunks of a snapshot must be requested in order, one at a time");
     }
     return this.#part(session, signal);
   }

@@ -313,6 +313,6 @@ export class BatchReader {
 /** A revision exists because something changed, so each one above the compact revision has a record. */
 export function revisionMissing(revision: number): StoreError {
   return new StoreError("STATE_CORRUPT", {
-    message: `quorate: the state database is damaged: revision ${revision} is missing`,
+    message: `quorate: the state database is corrupt: revision ${revision} is missing`,
   });
 }

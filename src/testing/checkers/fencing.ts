@@ -58,11 +58,11 @@ export interface Contention {
  */
 export function checkFencing(contention: Contention): Readonly<Record<string, Verdict>> {
   return {
-    "no effect of an older token lands late": checkNoStaleWrites(contention),
-    "effects match their answers": checkResponses(contention),
-    "tokens rise": checkTokensIncrease(contention),
+    "no write with a stale fencing token commits": checkNoStaleWrites(contention),
+    "writes match their responses": checkResponses(contention),
+    "fencing tokens increase": checkTokensIncrease(contention),
     "one holder at a time": checkMutualExclusion(contention),
-    "losses are learned in time": checkLossDetection(contention),
+    "a lost session is detected in time": checkLossDetection(contention),
   };
 }
 
@@ -71,7 +71,7 @@ function checkNoStaleWrites({ committed: landed }: Contention): Verdict {
   for (const effect of landed) {
     if (newest !== undefined && effect.fencingToken < newest.fencingToken) {
       return violation(
-        `effect ${effect.id} of token ${effect.fencingToken} landed at revision ${effect.revision}, after ${newest.id} of token ${newest.fencingToken}`,
+        `write ${effect.id} with token ${effect.fencingToken} committed at revision ${effect.revision}, after ${newest.id} with token ${newest.fencingToken}`,
       );
     }
     newest = effect;
@@ -85,16 +85,16 @@ function checkResponses({ writes: effects, committed: landed }: Contention): Ver
   const known = new Map(effects.map((effect) => [effect.id, effect]));
   for (const { id, fencingToken: token, revision } of landed) {
     const effect = known.get(id);
-    if (effect === undefined) return violation(`revision ${revision} holds effect ${id}, which nobody asked for`);
+    if (effect === undefined) return violation(`revision ${revision} holds write ${id}, which no client sent`);
     if (effect.fencingToken !== token)
-      return violation(`effect ${id} of token ${effect.fencingToken} landed with token ${token}`);
+      return violation(`write ${id} with token ${effect.fencingToken} committed with token ${token}`);
   }
   for (const { id, outcome } of effects) {
     const count = times.get(id) ?? 0;
-    if (count > 1) return violation(`effect ${id} landed ${count} times`);
-    if (outcome === "committed" && count === 0) return violation(`effect ${id} was acknowledged, but did not land`);
+    if (count > 1) return violation(`write ${id} committed ${count} times`);
+    if (outcome === "committed" && count === 0) return violation(`write ${id} was acknowledged, but did not commit`);
     if ((outcome === "fenced" || outcome === "rejected") && count > 0)
-      return violation(`effect ${id} was ${outcome}, but landed`);
+      return violation(`write ${id} was ${outcome}, but committed`);
   }
   return OK;
 }
@@ -127,7 +127,7 @@ function checkLossDetection({ tenures, pauses, slackMs = 0 }: Contention): Verdi
     }
     if (tenure.until > due + slackMs) {
       return violation(
-        `${describe(tenure)} could know of its loss at ${due.toFixed(1)}, and knew at ${tenure.until.toFixed(1)}`,
+        `${describe(tenure)} should have detected its loss at ${due.toFixed(1)}, but did so at ${tenure.until.toFixed(1)}`,
       );
     }
   }

@@ -75,7 +75,8 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     const known = operation as Known;
     if (isSerializable(known) && options.withSerializable !== true) continue;
     const at = known.result.revision;
-    if (!(at >= INITIAL.revision)) return violation(`an answer before the first revision: ${describeOperation(known)}`);
+    if (!(at >= INITIAL.revision))
+      return violation(`a response before the first revision: ${describeOperation(known)}`);
     last = Math.max(last, at);
     if (changed(known)) {
       if (at === INITIAL.revision) return violation(`a write at the first revision: ${describeOperation(known)}`);
@@ -145,7 +146,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     for (const read of reads.get(state.revision) ?? []) {
       const { result } = step(state, read.request);
       if (agrees(read.result, result)) continue;
-      blame(state.revision, () => `an answer that no order explains: ${describeOperation(read)}`);
+      blame(state.revision, () => `a response that no linearization explains: ${describeOperation(read)}`);
       return because(differing(facts, read, result), state.revision, state.revision);
     }
     if (state.revision >= last) return "ok";
@@ -162,7 +163,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       blame(next, () =>
         fits
           ? `a write after which ${wrong} is not as it was read: ${describeOperation(write)}`
-          : `a write's answer that no order explains: ${describeOperation(write)}`,
+          : `a write's response that no linearization explains: ${describeOperation(write)}`,
       );
       if (!fits) return because(differing(facts, write, result), state.revision);
       return because([wrong!, ...comparedKeys(write.request)], state.revision);
@@ -213,7 +214,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       state = before;
       blame(gap, () => {
         const wanted = facts.seenAt(gap).map((kv) => `${kv.key}=${kv.value}`);
-        return `revision ${gap}${wanted.length === 0 ? "" : ` (seen: ${wanted.join(", ")})`} was written by nobody`;
+        return `revision ${gap}${wanted.length === 0 ? "" : ` (seen: ${wanted.join(", ")})`} was not written by any operation`;
       });
     }
     return false;
@@ -368,7 +369,7 @@ function checkRealTimeOrder(
   let latest: Known | undefined; // The operation with the latest invocation so far.
   const check = (operation: Known): string | undefined =>
     latest !== undefined && operation.returned < latest.invoked
-      ? `out of real time: ${describeOperation(latest)} was called after the answer of ${describeOperation(operation)}`
+      ? `real-time order violated: ${describeOperation(latest)} was invoked after the response to ${describeOperation(operation)}`
       : undefined;
   const pass = (operation: Known): void => {
     if (latest === undefined || operation.invoked > latest.invoked) latest = operation;

@@ -32,8 +32,8 @@ export function dialWebSocket(clock: Clock, url: string, timeoutMs: number, sign
       socket.close();
       reject(new StoreError("UNAVAILABLE", { message: `quorate: could not connect to ${url}: ${why}` }));
     };
-    const giveUp = (): void => fail("the client gave up");
-    const timer = pauseAwareTimeout(clock, timeoutMs, () => fail(`no answer within ${timeoutMs} ms`));
+    const giveUp = (): void => fail("cancelled by the client");
+    const timer = pauseAwareTimeout(clock, timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
     signal.addEventListener("abort", giveUp);
     socket.onclose = () => void diagnoseFailure(target, signal).then(fail);
     socket.onopen = () => {
@@ -48,10 +48,10 @@ async function diagnoseFailure(target: string, signal: AbortSignal): Promise<str
   try {
     const { type, status } = await fetch(target.replace("ws", "http"), { mode: "no-cors", signal });
     return type === "opaque"
-      ? "a server is there, but refuses this page. Is the page's origin among the member's allowed origins?"
-      : `a server or proxy is there, but opens no WebSocket, and answers ${status} (docs/operations/proxies.md)`;
+      ? "the server rejects this page. Is the page's origin among the member's allowed origins?"
+      : `a server or proxy rejected the WebSocket upgrade with ${status} (docs/operations/proxies.md)`;
   } catch {
-    return "nobody answers there";
+    return "no server responds there";
   }
 }
 
@@ -92,7 +92,7 @@ class WebConnection implements Connection {
 
   send(frame: Uint8Array): void {
     if (this.#ended) return;
-    if (this.bufferedBytes > BACKLOG_BYTES_MAX) this.close("too many bytes wait for the other side");
+    if (this.bufferedBytes > BACKLOG_BYTES_MAX) this.close("too many bytes are queued for sending");
     else this.#socket.send(frame as Uint8Array<ArrayBuffer>);
   }
 

@@ -164,7 +164,8 @@ export class Http2Connection implements StreamOwner {
   receive(bytes: Uint8Array): void {
     let at = 0;
     while (this.#prefaceBytes < PREFACE.length && at < bytes.length && !this.isOver) {
-      if (bytes[at++] !== PREFACE.charCodeAt(this.#prefaceBytes++)) this.fail(CODE.protocol, "this is not HTTP/2");
+      if (bytes[at++] !== PREFACE.charCodeAt(this.#prefaceBytes++))
+        this.fail(CODE.protocol, "invalid HTTP/2 connection preface");
     }
     if (this.#hasSettings) this.#silentTicks = 0;
     while (at < bytes.length && !this.isOver) {
@@ -226,11 +227,11 @@ export class Http2Connection implements StreamOwner {
     const from = start + HEADER_BYTES;
     const length = end - from;
     if (!this.#hasSettings && (type !== TYPE.settings || (flags & FLAG.ack) !== 0)) {
-      this.fail(CODE.protocol, "the settings come first");
+      this.fail(CODE.protocol, "the first frame must be SETTINGS");
       return;
     }
     if (this.#block !== undefined && (type !== TYPE.continuation || id !== this.#block.id)) {
-      this.fail(CODE.protocol, "a frame within a block of headers");
+      this.fail(CODE.protocol, "a frame inside a header block");
       return;
     }
     switch (type) {
@@ -326,7 +327,7 @@ export class Http2Connection implements StreamOwner {
     try {
       fields = this.#decoder.decode(bytes, from, end);
     } catch {
-      this.fail(CODE.compression, "headers that cannot be read");
+      this.fail(CODE.compression, "headers that cannot be decoded");
       return;
     }
     const stream = this.#streams.get(id);
@@ -501,7 +502,7 @@ export class Http2Connection implements StreamOwner {
     if ((flags & FLAG.padded) === 0) return [from, end];
     const padding = bytes[from]!;
     if (from + 1 + padding <= end) return [from + 1, end - padding];
-    this.fail(CODE.protocol, "more padding than the frame has room for");
+    this.fail(CODE.protocol, "padding exceeds the frame length");
     return undefined;
   }
 
@@ -517,19 +518,19 @@ export class Http2Connection implements StreamOwner {
   /** A frame of a closed stream is an error, unless it was in flight when this side reset the stream. */
   #onLate(id: number): void {
     if (id === 0 || id > this.#lastId) {
-      if (!this.#isClosing || id === 0) this.fail(CODE.protocol, "a frame of a stream that nobody opened");
+      if (!this.#isClosing || id === 0) this.fail(CODE.protocol, "a frame on an idle stream");
       return;
     }
     if (id <= this.#lastId - 2 * STREAM_HISTORY) return;
     const state = this.#streamStates[(id >> 1) % STREAM_HISTORY];
-    if (state === STREAM_STATE.opened) this.fail(CODE.streamClosed, "a frame of a stream that has ended");
-    if (state === STREAM_STATE.skipped) this.fail(CODE.protocol, "a frame of a skipped stream");
+    if (state === STREAM_STATE.opened) this.fail(CODE.streamClosed, "a frame on a closed stream");
+    if (state === STREAM_STATE.skipped) this.fail(CODE.protocol, "a frame on a skipped stream");
   }
 
   /** Counts frames that cause no useful work. If there are too many, fails the connection and returns false. */
   #tolerates(frames: number): boolean {
     this.#idleFrames += frames;
-    if (this.#idleFrames > IDLE_FRAMES_MAX) this.fail(CODE.calm, "too many frames that ask for nothing");
+    if (this.#idleFrames > IDLE_FRAMES_MAX) this.fail(CODE.calm, "too many frames without a request");
     return !this.isOver;
   }
 
@@ -540,7 +541,7 @@ export class Http2Connection implements StreamOwner {
   changed(stream: Http2Stream, queuedBytes: number): void {
     this.#queuedBytes += queuedBytes;
     if (this.#queuedBytes > this.#backlogBytes) {
-      this.fail(CODE.calm, `more than ${this.#backlogBytes} bytes wait for the other side`);
+      this.fail(CODE.calm, `more than ${this.#backlogBytes} bytes are queued for sending`);
       return;
     }
     if (!this.#long.has(stream)) this.#fresh.add(stream);
@@ -624,7 +625,7 @@ export class Http2Connection implements StreamOwner {
   #queueControlFrame(frame: Uint8Array): void {
     if (this.isOver) return;
     this.#controlFrames.push(frame);
-    if (this.#controlFrames.length > CONTROL_FRAMES_MAX) this.fail(CODE.calm, "the other side reads nothing");
+    if (this.#controlFrames.length > CONTROL_FRAMES_MAX) this.fail(CODE.calm, "the other side has stopped reading");
     else this.#o.onOutput(false);
   }
 
@@ -697,9 +698,9 @@ export class Http2Connection implements StreamOwner {
     this.#idleFrames = 0;
     this.#silentTicks += 1;
     if (this.#hasGrown) this.#wakeStreams();
-    if (!this.#hasSettings && this.#silentTicks > PREFACE_TICKS) this.fail(CODE.protocol, "no greeting in time");
+    if (!this.#hasSettings && this.#silentTicks > PREFACE_TICKS) this.fail(CODE.protocol, "handshake timed out");
     else if (this.#silentTicks === PING_TICKS) this.#queueControlFrame(PING);
-    else if (this.#silentTicks > SILENCE_TICKS) this.fail(CODE.none, "no answer to a ping");
+    else if (this.#silentTicks > SILENCE_TICKS) this.fail(CODE.none, "ping timed out");
   }
 
   /**
@@ -707,7 +708,7 @@ export class Http2Connection implements StreamOwner {
    */
   close(): void {
     if (this.isOver || this.#isClosing) return;
-    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, "the member stops"));
+    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, "the member is stopping"));
     this.#isClosing = true;
     this.isOver = this.#streams.size === 0;
   }

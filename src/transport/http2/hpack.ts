@@ -95,13 +95,13 @@ function huffmanText(bytes: Uint8Array, from: number, to: number): string {
       bits += 1;
       isPadding &&= one === 1;
       if (node >= 0) continue;
-      if (~node === END_OF_TEXT) throw new RangeError("an end-of-string symbol within a text");
+      if (~node === END_OF_TEXT) throw new RangeError("an end-of-string symbol within a string");
       text[length++] = ~node;
       node = bits = 0;
       isPadding = true;
     }
   }
-  if (bits > 7 || !isPadding) throw new RangeError("a text with malformed padding");
+  if (bits > 7 || !isPadding) throw new RangeError("a string with malformed padding");
   return toByteString(text.subarray(0, length));
 }
 
@@ -172,7 +172,7 @@ export class HpackDecoder {
     const length = this.#integer(7);
     const from = this.#at;
     const to = from + length;
-    if (to > this.#end) throw new RangeError("a text beyond the end");
+    if (to > this.#end) throw new RangeError("a string beyond the end of the block");
     this.#at = to;
     return isPacked ? huffmanText(this.#bytes, from, to) : toByteString(this.#bytes.subarray(from, to));
   }
@@ -191,7 +191,7 @@ export class HpackDecoder {
   }
 
   #next(): number {
-    if (this.#at >= this.#end) throw new RangeError("a block that ends too early");
+    if (this.#at >= this.#end) throw new RangeError("a truncated header block");
     return this.#bytes[this.#at++]!;
   }
 }

@@ -18,7 +18,7 @@ export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): 
       response.setEncoding("utf8");
       response.on("data", (part: string) => {
         text += part;
-        if (text.length > BYTES_MAX) response.destroy(new Error("the answer is too long"));
+        if (text.length > BYTES_MAX) response.destroy(new Error("the response is too large"));
       });
       response.on("error", reject);
       response.on("end", () => {
@@ -34,9 +34,9 @@ export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): 
     const request = url.startsWith("https:") ? secureGet(url, options, receive) : plainGet(url, options, receive);
     // Node's own timeout restarts with each byte. This one limits the whole request.
     const timer = pauseAwareTimeout(clock, timeoutMs, () =>
-      request.destroy(new Error(`no answer within ${timeoutMs} ms`)),
+      request.destroy(new Error(`no response within ${timeoutMs} ms`)),
     );
-    const forget = onceAborted(signal, () => request.destroy(new Error("given up")));
+    const forget = onceAborted(signal, () => request.destroy(new Error("cancelled")));
     request.on("close", () => {
       timer.cancel();
       forget();

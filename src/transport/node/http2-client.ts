@@ -74,8 +74,8 @@ export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOpti
       const { code = error.message } = error as NodeJS.ErrnoException;
       reject(new StoreError("UNAVAILABLE", { message: `quorate: could not connect to ${url}: ${code}`, cause: error }));
     };
-    const timer = pauseAwareTimeout(clock, timeoutMs, () => failed(new Error(`no answer within ${timeoutMs} ms`)));
-    const forget = onceAborted(signal, () => failed(new Error("given up")));
+    const timer = pauseAwareTimeout(clock, timeoutMs, () => failed(new Error(`no response within ${timeoutMs} ms`)));
+    const forget = onceAborted(signal, () => failed(new Error("cancelled")));
     session.on("error", failed);
     // If the server rejects the client's certificate, Node.js reports that only on the socket.
     socket.on("error", failed);

@@ -4,16 +4,12 @@ import { StoreError } from "../../base/errors.ts";
 /** Error codes for bad certificates, and for a side that speaks no TLS. */
 const TLS_CODES =
   /^(EPROTO|ERR_SSL_|ERR_TLS_|CERT_|CRL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE)/;
-const UNTRUSTED_CA =
-  "no authority that is trusted here has signed the server's certificate (see --cacert, trustedCaFile)";
+const UNTRUSTED_CA = "the server's certificate is not signed by a trusted CA (see --cacert, trustedCaFile)";
 /** What OpenSSL's obscure reasons mean. */
 const REASONS: readonly (readonly [RegExp, string])[] = [
-  [/^(wrong version number|packet length too long)$/, "no TLS is spoken there (write ws:// or http://)"],
+  [/^(wrong version number|packet length too long)$/, "the server does not use TLS (use ws:// or http://)"],
   // Older servers say "bad certificate" even if the client sent none.
-  [
-    /alert (certificate required|bad certificate|unknown ca)$/,
-    "the server asks for a client's certificate that it trusts",
-  ],
+  [/alert (certificate required|bad certificate|unknown ca)$/, "the server requires a trusted client certificate"],
   [/alert certificate expired$/, "the client's certificate has expired"],
   [/^certificate has expired$/, "the server's certificate has expired"],
   [/^(self[- ]signed certificate|unable to (get|verify))\b/, UNTRUSTED_CA],
@@ -28,5 +24,5 @@ export function tlsFailureOf(error: Error): string | undefined {
 }
 
 export function tlsFailed(url: string, reason: string, cause?: Error): StoreError {
-  return new StoreError("TLS_FAILED", { message: `quorate: no secure connection to ${url}: ${reason}`, cause });
+  return new StoreError("TLS_FAILED", { message: `quorate: TLS handshake failed with ${url}: ${reason}`, cause });
 }

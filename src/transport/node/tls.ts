@@ -82,11 +82,11 @@ export class CertificateFiles {
       // Record the stamp only after a successful load. After a failure, the next call retries the same files.
       this.#stamp = stamp;
       this.#loadError = undefined;
-      this.#log.info({ file: this.#files.certFile ?? this.#files.trustedCaFile }, "certificates were read again");
+      this.#log.info({ file: this.#files.certFile ?? this.#files.trustedCaFile }, "reloaded the certificates");
     } catch (error) {
       const reason = textOf(error);
       if (reason !== this.#loadError)
-        this.#log.warn({ reason }, "new certificates cannot be used: the former ones stay");
+        this.#log.warn({ reason }, "the new certificates are invalid: keeping the previous ones");
       this.#loadError = reason;
     }
     return this.#loaded;
@@ -107,10 +107,10 @@ export class CertificateFiles {
       const authorities = pem.ca?.match(PEM)?.length ?? 0;
       if (pem.ca !== undefined && authorities === 0) throw new Error(`no certificate in ${trustedCaFile}`);
       if (authorities < (pem.ca?.match(PEM_START)?.length ?? 0))
-        throw new Error(`${trustedCaFile} ends within a certificate`);
+        throw new Error(`${trustedCaFile} has a truncated certificate`);
       const context = createSecureContext(pem);
       if (expiresAt !== undefined && expiresAt < clock.wallNow()) {
-        this.#log.warn({ file: certFile }, "the certificate has expired: the other side will refuse it");
+        this.#log.warn({ file: certFile }, "the certificate has expired: the other side will reject it");
       }
       return { pem, context, expiresAt };
     } catch (error) {
@@ -202,7 +202,7 @@ export class TlsAcceptor {
     // If the same addresses come again, the earlier socket is gone.
     this.#waiting.get(addresses)?.plain.destroy();
     // Node's own timeout restarts with each byte, and does not close the socket.
-    const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => fail("the TLS handshake was not finished in time"));
+    const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => fail("the TLS handshake timed out"));
     const fail = (reason: string): void => {
       this.#take(plain)?.(undefined, reason);
       plain.destroy();
@@ -215,7 +215,7 @@ export class TlsAcceptor {
       timer.cancel();
       if (this.#waiting.get(addresses) !== handshake) return;
       this.#waiting.delete(addresses);
-      opened(undefined, "the other side ended the TLS handshake: it may not trust this certificate");
+      opened(undefined, "the other side aborted the TLS handshake: it may not trust this certificate");
     });
     // Close the socket as soon as the client hangs up.
     if (stream === undefined) {
@@ -255,10 +255,10 @@ export class TlsAcceptor {
   #rejectionOf(socket: TLSSocket): string | undefined {
     if (!this.#requiresClientCert) return undefined;
     const certificate = socket.getPeerCertificate();
-    if (Object.keys(certificate).length === 0) return "a certificate is needed here";
+    if (Object.keys(certificate).length === 0) return "a certificate is required";
     if (!socket.authorized) return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
     if (this.#forMembers && certificate.ext_key_usage?.includes(SERVER_AUTH_OID) !== true) {
-      return "the certificate is a client's, not a member's";
+      return "this is a client certificate, not a peer certificate";
     }
     return undefined;
   }
@@ -272,7 +272,7 @@ interface TlsHandshake {
   readonly timer: Timer;
 }
 
-const UNTRUSTED_CA = "no trusted authority has signed the certificate";
+const UNTRUSTED_CA = "the certificate is not signed by a trusted CA";
 const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: "the certificate has expired",
   CERT_NOT_YET_VALID: "the certificate is not valid yet",

@@ -96,11 +96,11 @@ const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
 const FORBIDDEN_ORIGIN = "FORBIDDEN_ORIGIN";
 const TLS_FAILED = "TLS_FAILED";
 const ADVERTISE =
-  "ask for the member's IP address, name the host in its --advertise-client-urls, or let a proxy send `Host: localhost`";
+  "use the member's IP address, put the host name in its --advertise-client-urls, or let a proxy send `Host: localhost`";
 /** gRPC's status code. */
 const UNAUTHENTICATED = "16";
 const REJECTIONS = {
-  [TOO_MANY_CONNECTIONS]: "has no room for another connection",
+  [TOO_MANY_CONNECTIONS]: "has reached its connection limit",
   // Quorate's clients send no `Origin`, so a proxy in between has added it.
   [FORBIDDEN_ORIGIN]: "does not allow the origin of this request",
 } as const;
@@ -113,11 +113,11 @@ const TEXT = "text/plain; charset=utf-8";
 const CLOSE_TEXTS: Readonly<Record<number, string>> = {
   1000: "closed by the other side",
   1001: "the other side went away",
-  1002: "the other side met a protocol error",
-  1003: "the other side takes binary frames only",
+  1002: "the other side reported a protocol error",
+  1003: "the other side accepts only binary frames",
   1005: "closed by the other side",
   1006: "connection lost",
-  1009: "the other side met a frame that is too large",
+  1009: "the other side received a frame that is too large",
 };
 
 export interface WebSocketNetworkOptions {
@@ -166,7 +166,7 @@ export class WebSocketNetwork implements Network {
       let failure: string | undefined;
       // The library's own timeout restarts with each byte. This one limits the whole attempt.
       const timer = pauseAwareTimeout(clock, timeoutMs, () => {
-        failure = `no answer within ${timeoutMs} ms`;
+        failure = `no response within ${timeoutMs} ms`;
         socket.terminate();
       });
       const forget = onceAborted(signal, () => socket.terminate());
@@ -199,9 +199,9 @@ export class WebSocketNetwork implements Network {
           return;
         }
         const { statusCode = 0, statusMessage, headers } = response;
-        const onward = headers.location === undefined ? "" : `, which sends the client on to ${headers.location}`;
+        const onward = headers.location === undefined ? "" : `, which redirects to ${headers.location}`;
         const statusText = `${statusCode} ${STATUS_CODES[statusCode] ?? statusMessage}${onward}`;
-        const message = `quorate: could not connect to ${url}: a server or proxy answered ${statusText} (docs/operations/proxies.md)`;
+        const message = `quorate: could not connect to ${url}: a server or proxy responded with ${statusText} (docs/operations/proxies.md)`;
         reject(new StoreError("UNAVAILABLE", { message, details: { httpStatus: statusCode } }));
       });
       let stream: Socket;
@@ -307,7 +307,7 @@ class WebSocketConnection implements Connection {
     const before = this.#socket.bufferedAmount;
     if (before > this.#backlogBytes) {
       // Do not close with a close frame, which would have to wait behind these bytes.
-      this.destroy(`more than ${this.#backlogBytes} bytes wait for the other side`);
+      this.destroy(`more than ${this.#backlogBytes} bytes are queued for sending`);
       return;
     }
     if (frame.length > SHORT_FRAME_BYTES) this.#socket.send(frame);
@@ -463,7 +463,8 @@ class WebSocketListener implements Listener {
       sniffProtocol(socket, (protocol) => {
         if (this.#acceptor === undefined && protocol !== "tls") this.#serveProtocol(protocol, socket);
         else if (this.#acceptor !== undefined && protocol === "tls") this.#queueHandshake(this.#acceptor, socket);
-        else this.#reject(socket, protocol, protocol === "tls" ? "no TLS is spoken here" : "only TLS is spoken here");
+        else
+          this.#reject(socket, protocol, protocol === "tls" ? "this port does not use TLS" : "this port requires TLS");
       });
     });
   }
@@ -521,7 +522,7 @@ class WebSocketListener implements Listener {
     this.#sockets.set(socket, undefined);
     this.#addUntrusted(socket);
     const account = this.#budget.open(() => {
-      const message = "the memory budget for clients is used up, and this connection holds most of it";
+      const message = "the memory budget for clients is exhausted, and this connection holds most of it";
       this.#rejections.record(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
       socket.destroy();
     }, hostOf(remote));
@@ -592,7 +593,7 @@ class WebSocketListener implements Listener {
     // During its TLS handshake, a client cannot read the rejection, and would report that the port speaks no TLS.
     const isUnderstood = this.#acceptor === undefined || "encrypted" in socket;
     if (connection === undefined && isUnderstood) rejectAtCapacity(socket);
-    else connection?.destroy(`${TOO_MANY_CONNECTIONS}: no room for another connection`);
+    else connection?.destroy(`${TOO_MANY_CONNECTIONS}: connection limit reached`);
     socket.destroy();
     this.#forget(socket);
   }
@@ -721,7 +722,7 @@ class WebSocketListener implements Listener {
     if (rejection !== undefined) {
       connection.rejectSoon(`${TLS_FAILED}: ${rejection}`);
       this.#rejectedThrottle.add(socket, hostOf(remoteOf(socket)));
-    } else if (this.#surplus.has(socket)) connection.reject(`${TOO_MANY_CONNECTIONS}: no room for another connection`);
+    } else if (this.#surplus.has(socket)) connection.reject(`${TOO_MANY_CONNECTIONS}: connection limit reached`);
     else if (this.#closed !== undefined) connection.close();
   }
 
@@ -796,7 +797,7 @@ class WebSocketListener implements Listener {
     let received = 0;
     const count = (chunk: Buffer): void => {
       received += chunk.length;
-      if (received > untrustedBytes) connection.destroy("too many bytes came before it proved who it is");
+      if (received > untrustedBytes) connection.destroy("too many bytes received before authentication");
     };
     socket.on("data", count);
     connection.trust = () => {
@@ -837,7 +838,7 @@ class WebSocketListener implements Listener {
     const { onRequest } = this.#options;
     const verdict = this.#checkUiRequest(exchange.request.path, origin, host);
     if (typeof verdict === "string") {
-      this.#logForbidden(remote, `the page for ${host}`);
+      this.#logForbidden(remote, `the HTTP request for ${host}`);
       sendResponse(exchange, textResponse(403, `${verdict}\n`));
     } else if (verdict === undefined && origin !== undefined && !this.#isAllowed(origin)) {
       this.#logForbidden(remote, `the origin ${origin}`);
@@ -988,7 +989,7 @@ function rejectAtCapacity(socket: Duplex): void {
   rejectSocket(
     socket,
     "503 Service Unavailable",
-    "no room for another connection\n",
+    "connection limit reached\n",
     `${REJECTION_HEADER}: ${TOO_MANY_CONNECTIONS}\r\n`,
   );
 }

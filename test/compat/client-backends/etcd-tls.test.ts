@@ -64,14 +64,14 @@ it("wrong certificates are refused by one line that says why, whichever protocol
   const { trustedCaFile } = ours;
   const foreign = { ...ours, trustedCaFile: other.client.trustedCaFile };
   const cases: readonly (readonly [ClientTls, RegExp])[] = [
-    [{ trustedCaFile }, /asks for a client's certificate that it trusts$/],
-    [{ ...other.client, trustedCaFile }, /asks for a client's certificate that it trusts$/],
+    [{ trustedCaFile }, /requires a trusted client certificate$/],
+    [{ ...other.client, trustedCaFile }, /requires a trusted client certificate$/],
     // etcd 3.5.1 gives one reason for all three.
     [
       { ...expired.client, trustedCaFile },
-      /(the client's certificate has expired|asks for a client's certificate that it trusts)$/,
+      /(the client's certificate has expired|requires a trusted client certificate)$/,
     ],
-    [foreign, /no authority that is trusted here has signed the server's certificate/],
+    [foreign, /the server's certificate is not signed by a trusted CA/],
   ];
   for (const [tls, why] of cases) {
     for (const protocol of [undefined, "etcd"] as const) {
@@ -83,5 +83,7 @@ it("wrong certificates are refused by one line that says why, whichever protocol
   }
   const { code, stdout, stderr } = await quorate(["get", "a", ...flagsOf(foreign)]);
   expect([code, stdout, stderr.split("\n").length]).toEqual([1, "", 2]);
-  expect(stderr).toMatch(/^Error: quorate: no secure connection to https:.*: no authority that is trusted here/);
+  expect(stderr).toMatch(
+    /^Error: quorate: TLS handshake failed with https:.*: the server's certificate is not signed by a trusted CA/,
+  );
 });

@@ -210,7 +210,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
       leader.process.kill("SIGKILL");
       await leads(one!).or(leads(other!)).waitFor();
-      await page.getByText(`${leader.name} does not answer.`).first().waitFor();
+      await page.getByText(`${leader.name} does not respond.`).first().waitFor();
       await page.getByRole("img", { name: "unreachable" }).waitFor();
     });
 
@@ -244,9 +244,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       cut!();
       await away.getByText("No connection to").waitFor();
       for (const member of members) if (member !== last) member.process.kill("SIGKILL");
-      await page.getByRole("heading", { name: "nobody can write" }).waitFor();
+      await page.getByRole("heading", { name: "writes are unavailable" }).waitFor();
       back();
-      await away.getByRole("heading", { name: "nobody can write" }).waitFor();
+      await away.getByRole("heading", { name: "writes are unavailable" }).waitFor();
       for (const each of [keys, changes]) await each.getByText("Data may be stale.").waitFor();
       await page.goto(`${addressOf(last)}#/keys/z/last`);
       await page.getByText("Data may be stale.").waitFor();
@@ -254,7 +254,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByRole("treeitem", { name: "last", selected: true }).waitFor();
       expect(await page.getByRole("button", { name: "Edit" }).count()).toBe(0);
       await page.getByRole("link", { name: "Locks" }).click();
-      await page.getByText("no leader: 1 of 3 members answers").waitFor({ timeout: 4_000 });
+      await page.getByText("no leader: 1 of 3 members responds").waitFor({ timeout: 4_000 });
       await page.getByRole("link", { name: "Changes" }).click();
       await page.getByText("Data may be stale.").waitFor();
     });

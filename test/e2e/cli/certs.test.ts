@@ -35,7 +35,7 @@ test("cluster --tls is encrypted, also when it starts again without the flag; co
   const at = ["--endpoints", endpoints.replace("wss://", "")];
   expect(await quorate(["put", "a", "1", ...at, ...flags])).toEqual({ code: 0, stdout: "OK\n", stderr: "" });
   const refused = await quorate(["get", "a", ...at, "--cacert", `${client}/ca.crt`]);
-  expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining("a certificate is needed here") });
+  expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining("a certificate is required") });
   const keyless = await quorate(["get", "a", ...at, ...flags.slice(0, 4)]);
   expect(keyless).toEqual({ code: 128, stdout: "", stderr: "Error: --cert needs its key: set --key\n" });
   launcher.kill("SIGTERM");

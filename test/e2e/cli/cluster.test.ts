@@ -204,9 +204,9 @@ test("whoever kills a member reads whether writes still work, and `status` shows
     stderr: "",
   });
   process.kill(second!.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => stderr.includes("Nobody can write until n1 or n2 runs"));
+  await launcher.until(({ stderr }) => stderr.includes("There is no quorum until n1 or n2 runs"));
   const alone = await quorate(at);
-  expect(alone).toMatchObject({ code: 1, stderr: expect.stringContaining("Nobody can write until n1 or n2 runs") });
+  expect(alone).toMatchObject({ code: 1, stderr: expect.stringContaining("There is no quorum until n1 or n2 runs") });
   expect(alone.stdout).toMatch(/^n3 .* (no leader|leader|follower)$/m);
 });
 

@@ -64,7 +64,7 @@ describe("where a member is reached", () => {
 
   test("must be said where the listening address does not say it, and be an address", () => {
     expect(file({ peerUrl: "ws://0.0.0.0:7401" })).toThrow('field "members[0].advertisePeerUrl" is missing');
-    expect(file({ advertisePeerUrl: "ws://0.0.0.0:7401" })).toThrow('field "members[0].advertisePeerUrl": nobody can');
+    expect(file({ advertisePeerUrl: "ws://0.0.0.0:7401" })).toThrow('field "members[0].advertisePeerUrl": cannot advertise');
     expect(file({ advertiseClientUrl: "n1:7401" })).toThrow('field "members[0].advertiseClientUrl" must look like');
   });
 });

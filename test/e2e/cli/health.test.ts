@@ -60,8 +60,8 @@ describe("quorate doctor", () => {
     expect(await quorate(["doctor"], { env })).toEqual({
       ...{ code: 1, stderr: "" },
       stdout:
-        "warning: n3 does not answer\n" +
-        "  Start the member. If its data is lost, replace it. If nobody needs it, remove it.\n" +
+        "warning: n3 does not respond\n" +
+        "  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n" +
         // The members run within this program, and nobody knows how it was started.
         `  ${runnableAnywhere("quorate status")}\n`,
     });
@@ -83,8 +83,8 @@ describe("quorate doctor", () => {
       const { code, stdout, stderr } = await quorate(["doctor"], { env: none, cwd });
       expect([code, stderr]).toEqual([1, ""]);
       expect(stdout).toBe(
-        "critical: no member of the cluster answers\n" +
-          `  Start the members. If they run, look at the network and their certificates.\n  cd ${cwd} && ${start}\n`,
+        "critical: no member of the cluster responds\n" +
+          `  Start the members. If they are running, check the network and their certificates.\n  cd ${cwd} && ${start}\n`,
       );
     }
   });

@@ -31,12 +31,12 @@ test("readable on a terminal", () => {
 });
 
 test("a finding is a sentence with its advice", () => {
-  const finding = { level: "warn", time: 0, name: "n1", check: "MemberDown", msg: "n3 does not answer" };
+  const finding = { level: "warn", time: 0, name: "n1", check: "MemberDown", msg: "n3 does not respond" };
   const advice = { action: "Start the member.", command: "quorate status" };
   const lines = [finding, { ...finding, ...advice }, { ...finding, ...advice, on: "n3" }];
   expect(lines.map((line) => prettyLine(JSON.stringify(line), false).slice(22))).toEqual([
-    "n3 does not answer\n",
-    "n3 does not answer. Start the member. Run: quorate status\n",
-    "n3 does not answer. Start the member. On n3, run: quorate status\n",
+    "n3 does not respond\n",
+    "n3 does not respond. Start the member. Run: quorate status\n",
+    "n3 does not respond. Start the member. On n3, run: quorate status\n",
   ]);
 });

@@ -146,7 +146,7 @@ test("what goes wrong: a named error, etcdctl's exit codes, and nothing changed"
     expect(ran).toEqual({
       code: 1,
       stdout: "",
-      stderr: "Error: quorate: the snapshot cannot be used: it is not a snapshot of quorate\n",
+      stderr: "Error: quorate: the snapshot cannot be used: it is not a quorate snapshot\n",
     });
   }
   expect(readdirSync(dir)).toEqual(["foreign.snap"]);

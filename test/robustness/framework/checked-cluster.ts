@@ -26,7 +26,7 @@ export class CheckedCluster extends SimulatedCluster {
       ...options,
       log: counters.logger(),
       note: (what, member, detail) => {
-        if (what === "ended by a fault" && detail.startsWith("did not open")) counters.count("refusal to start");
+        if (what === "stopped by a fault" && detail.startsWith("did not open")) counters.count("refusal to start");
         note(what, member, detail);
       },
     });

@@ -31,11 +31,11 @@ describe("checkExactlyOnce", () => {
 
   const bad: readonly (readonly [string, readonly OnceOperation[], readonly OnceEffect[], string])[] = [
     ["an acknowledged write that is lost", [done("x")], [], "nowhere in the history"],
-    ["one that is there twice", [done("x")], [at(2, "x"), at(5, "x")], "applied 2 times, at revisions 2 and 5"],
-    ["an unknown one that is there twice", [ended("x", "unknown")], [at(2, "x"), at(5, "x", { key: "b" })], "2 times"],
+    ["one that appears twice", [done("x")], [at(2, "x"), at(5, "x")], "applied 2 times, at revisions 2 and 5"],
+    ["an unknown one that appears twice", [ended("x", "unknown")], [at(2, "x"), at(5, "x", { key: "b" })], "2 times"],
     ["a rejected one that is there", [ended("x", "rejected")], [at(2, "x")], "was rejected"],
     ["one at another revision than was told", [done("x", { revision: 3 })], [at(2, "x")], "at revision 3, and is at 2"],
-    ["one that nobody wrote", [], [at(2, "x")], "written by nobody"],
+    ["one that nobody wrote", [], [at(2, "x")], "not written by any operation"],
     ["an answer about another attempt", [done("x"), done("y", { replaced: "y" })], [at(2, "x"), at(3, "y")], `"y"`],
     ["a counter that skips", [done("x"), done("y")], [at(2, "x", { count: 1 }), at(3, "y", { count: 3 })], "is 3"],
     ["a counter that stands", [done("x"), done("y")], [at(2, "x", { count: 1 }), at(3, "y", { count: 1 })], "is 1"],

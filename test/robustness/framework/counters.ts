@@ -14,7 +14,7 @@ interface RareEvent {
 export const RARE_EVENTS: readonly RareEvent[] = [
   { name: "snapshot install", logged: "installed a snapshot" },
   { name: "joint leave", logged: "left the joint configuration" },
-  { name: "log truncation", logged: "cut the end of the log" },
+  { name: "log truncation", logged: "truncated conflicting log entries" },
   { name: "watch compacted" },
   { name: "refusal to start" },
   { name: "candidate crash before its vote is durable" },

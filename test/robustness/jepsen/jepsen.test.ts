@@ -46,7 +46,7 @@ describe("npm run jepsen", () => {
 
   test.each([
     ["once", "exactly once"],
-    ["election", "no effect of an older token lands late"],
+    ["election", "no write with a stale fencing token commits"],
     ["config", "configs end on the newest"],
   ])("%s: %s", async (workload, promise) => {
     const out = temporaryDir();

@@ -77,7 +77,7 @@ const JOIN_AGAIN_MS = 500;
 /** Ways slower than this count as cut where the question is whether a majority is connected. */
 const SLOW_MS = 50;
 /** What members say when they find their disk damaged (docs/reference/errors.md: WAL_CORRUPT, STATE_CORRUPT, DISK_FAILED). */
-const DAMAGE = /damaged|is missing|disk failed|cannot be read/i;
+const DAMAGE = /corrupt|damaged|is missing|disk failed|cannot be read/i;
 const FULL = /disk is full|no space left/i;
 const REMOVED = /was removed from the cluster/;
 /** What a member ends with that asked where to join while nobody could answer: codes by their texts (base/errors.ts). */
@@ -299,7 +299,7 @@ export class ProcessCluster implements FaultControls {
       started.said.push(line);
       if (started.said.length > 40) started.said.shift();
       if (line.includes("installed a snapshot")) this.counters.count("snapshot install");
-      if (line.includes("cut the end of the log")) this.counters.count("log truncation");
+      if (/truncated conflicting log entries|cut the end of the log/.test(line)) this.counters.count("log truncation");
     });
     child.once("exit", (_code, signal) => {
       this.#children.delete(child);
@@ -562,16 +562,16 @@ export class ProcessCluster implements FaultControls {
     if (REMOVED.test(words) && !this.#names.includes(name)) return;
     if (!was.isUp && this.#joins.has(name) && foundNobody(words)) {
       // As whoever runs it would: it has no data yet, and nothing was asked of it.
-      this.#o.note("ended by a fault", name, "it found nobody to join");
+      this.#o.note("stopped by a fault", name, "it found nobody to join");
       this.#o.clock.after(JOIN_AGAIN_MS, () => this.start(name));
       return;
     }
     if (FULL.test(words) && this.#everFull.has(name)) {
-      this.#o.note("ended by a fault", name, "the disk is full");
+      this.#o.note("stopped by a fault", name, "the disk is full");
       return;
     }
     if (DAMAGE.test(words) && this.#damagedName === name) {
-      this.#o.note("ended by a fault", name, was.said.at(-1) ?? "");
+      this.#o.note("stopped by a fault", name, was.said.at(-1) ?? "");
       if (!was.isUp) this.counters.count("refusal to start");
       void this.replace(name);
       return;

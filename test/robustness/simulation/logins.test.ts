@@ -99,7 +99,7 @@ test("a client that cannot log in because most members are gone says so", async 
   for (const name of ["n2", "n3"]) cluster.kill(name, "process");
   const { error, afterMs } = await scene.failure(client.put("a", "1", { timeoutMs: 8_000 }));
   expect(error).toMatchObject({ outcome: "rejected", details: { missingMembers: expect.stringContaining("n2") } });
-  expect(error.message).toContain("1 of 3 members answers");
+  expect(error.message).toContain("1 of 3 members responds");
   expect(afterMs).toBeLessThan(8_100);
 });
 

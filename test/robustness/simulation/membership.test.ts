@@ -142,7 +142,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
           (error: Error) => error.message,
         ),
       );
-    expect(await refused(goes)).toMatch(/was removed from the cluster; it stays until .*: leave it running$/);
+    expect(await refused(goes)).toMatch(/was removed from the cluster; it is still needed until .*: leave it running$/);
     // Also when it was restarted meanwhile: what it waits for is in its log.
     cluster.kill(leader, "power loss");
     cluster.start(leader);

@@ -128,7 +128,9 @@ test("a majority goes back to old data, and elects the same terms again: a membe
   const found = result.kind === "stats" ? checkHealth(decodeMemberStats(result)) : [];
   expect(found).toMatchObject([{ id: "StateHashMismatch", member: stays, command: `quorate member replace ${stays}` }]);
   expect(await world.until(() => cluster.failures.length > 0, 70_000)).toBe(true);
-  const differs = new RegExp(`^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* other data than most members`);
+  const differs = new RegExp(
+    `^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* different data from a majority of the members`,
+  );
   expect(story.errors).toMatch(differs);
   // Its service manager starts it again. It must not answer a single read.
   cluster.kill(stays, "process");

@@ -176,8 +176,8 @@ describe("locks, elections and configs under faults keep their promises", () => 
     config: [57, drawn],
   } as const;
   const PROMISES = [
-    ...["no effect of an older token lands late", "effects match their answers", "tokens rise"],
-    ...["losses are learned in time", "progress resumes"],
+    ...["no write with a stale fencing token commits", "writes match their responses", "fencing tokens increase"],
+    ...["a lost session is detected in time", "progress resumes"],
   ];
 
   test.each(["lock", "election", "lock-service", "election-service"] as const)(

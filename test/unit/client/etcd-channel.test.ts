@@ -37,7 +37,7 @@ async function channelTo(answer: Uint8Array, credentials?: { name: string; passw
 }
 
 const key = encodeUtf8("k");
-const UNREADABLE = { code: "INTERNAL", message: expect.stringContaining("cannot be read") };
+const UNREADABLE = { code: "INTERNAL", message: expect.stringContaining("cannot be decoded") };
 
 describe.each([
   ["torn", message(TORN)],

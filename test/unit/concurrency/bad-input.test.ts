@@ -18,7 +18,7 @@ type Case = readonly [string, string, string, (client: Client, session: Session)
 const untyped = (value: unknown): never => value as never;
 
 const TABLE: readonly Case[] = [
-  ["a ttl of 0", "INVALID_REQUEST", "from 1 on, not 0", (client) => Session.open(client, { ttl: 0 })],
+  ["a ttl of 0", "INVALID_REQUEST", "of seconds, not 0", (client) => Session.open(client, { ttl: 0 })],
   ["a negative ttl", "INVALID_REQUEST", "not -5", (client) => Session.open(client, { ttl: -5 })],
   ["half a second of ttl", "INVALID_REQUEST", "not 0.5", (client) => Session.open(client, { ttl: 0.5 })],
   ["a ttl that is no number", "INVALID_REQUEST", "not NaN", (client) => Session.open(client, { ttl: Number.NaN })],
@@ -35,7 +35,7 @@ const TABLE: readonly Case[] = [
     "etcdserver: requested lease not found",
     (client) => Session.open(client, { lease: leaseId(77n) }),
   ],
-  ["a session on no lease", "INVALID_REQUEST", "must be a lease's id", (c) => Session.open(c, { lease: leaseId(0n) })],
+  ["a session on no lease", "INVALID_REQUEST", "must be a lease id", (c) => Session.open(c, { lease: leaseId(0n) })],
   ["an empty lock name", "INVALID_REQUEST", "a lock needs a name", async (_, session) => new Mutex(session, "")],
   ["a lock name that is no text", "INVALID_REQUEST", "must be a string", async (_, s) => new Mutex(s, untyped(7))],
   [
@@ -106,7 +106,7 @@ const TABLE: readonly Case[] = [
   [
     "resume with half a revision",
     "INVALID_REQUEST",
-    "leader.fencingToken must be a whole number above 0",
+    "leader.fencingToken must be a positive integer",
     async (_, s) => Election.resume(s, "a", { key: new Election(s, "a").key, fencingToken: 1.5 }),
   ],
   [

@@ -240,6 +240,6 @@ describe("an stm", () => {
     await stm(client, (tx) => {
       late = (key) => tx.put(key, "");
     });
-    expect(() => late?.("a")).toThrow("this attempt is over");
+    expect(() => late?.("a")).toThrow("this attempt has finished");
   });
 });

@@ -290,7 +290,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
         sent++;
       }
       here.connection.send(Uint8Array.of(1));
-      expect(await here.end()).toContain("wait for the other side");
+      expect(await here.end()).toContain("are queued for sending");
     });
 
     test("says where the other side is", async () => {

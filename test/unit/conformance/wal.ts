@@ -338,13 +338,13 @@ export function walSuite(name: string, create: DiskFactory): void {
       });
 
       test.each<[string, Partial<WalRecord>, RegExp]>([
-        ["a term that falls", { hardState: hard(0, 0) }, /its term falls/],
+        ["a term that falls", { hardState: hard(0, 0) }, /its term decreases/],
         [
           "a member that changes",
           { identity: { ...identity, memberId: memberId(9n), incarnation: 1 } },
           /another member/,
         ],
-        ["an incarnation that falls", { identity }, /incarnation falls/],
+        ["an incarnation that falls", { identity }, /incarnation decreases/],
         ["a release point beyond the log", { compacted: at(99, 1), oldest: 8, entries: [] }, /./],
         ["a commit beyond the log", { hardState: hard(1, 44) }, /entry 44 was committed/],
         [
@@ -381,7 +381,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         bytes[4] = 2;
         new DataView(bytes.buffer).setUint32(0, checksum(bytes.subarray(4), checksum(recordKey(9), last.crc)));
         await rewrite(async () => [[9, bytes]]);
-        await refused("FORMAT_TOO_NEW", /format 2, this program knows up to 1/);
+        await refused("FORMAT_TOO_NEW", /format 2, this version supports up to 1/);
       });
 
       test("a key that is no record's", async () => {

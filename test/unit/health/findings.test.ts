@@ -70,16 +70,20 @@ function verdicts(members: readonly MemberStats[]): (boolean | undefined)[] {
 
 /** Each trouble: the members that have it, the sentence and the command. */
 const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], text: string, command: string]>> = {
-  ClusterDown: [[], "no member of the cluster answers", "systemctl start quorate"],
-  NoLeader: [all({ isLeaderless: 1 }), "the cluster has no leader: nobody can write", "systemctl start quorate"],
+  ClusterDown: [[], "no member of the cluster responds", "systemctl start quorate"],
+  NoLeader: [
+    all({ isLeaderless: 1 }),
+    "the cluster has no leader, so writes are unavailable",
+    "systemctl start quorate",
+  ],
   StateHashMismatch: [
     with3({ stateHash: 8 }),
-    "n3 has another state hash than the other members, so its data may differ",
+    "n3 has a different state hash from the other members, so its data may differ",
     "quorate member replace n3",
   ],
   ApplyStalled: [
     with3({ applyLagMs: 5_001 }),
-    "a committed write has waited more than 5 s to be applied at n3, so other requests wait too",
+    "a committed write has waited more than 5 s to be applied on n3, so other requests wait too",
     "quorate top",
   ],
   DatabaseQuotaLowSpace: [
@@ -89,7 +93,7 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
   ],
   IndexMemoryHigh: [
     with3({ indexBytes: 9e8 }),
-    "the names and revisions of keys take more than 80 % of the memory that they may take at n3",
+    "the key index uses more than 80 % of its memory quota on n3",
     "quorate compaction 90000",
   ],
   DiskFull: [
@@ -97,51 +101,47 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
     "less than 1 GB is left on the disk of n3",
     "journalctl --vacuum-size=100M",
   ],
-  MemberDown: [[member(1), member(2), member(3, silent)], "n3 does not answer", "systemctl start quorate"],
+  MemberDown: [[member(1), member(2), member(3, silent)], "n3 does not respond", "systemctl start quorate"],
   MemberUnstarted: [
     [member(1), member(2), member(3, { ...silent, member: { ...member(3).member, name: "" } })],
-    "wss://n3:7401 was added and has never run",
+    "wss://n3:7401 was added but has never started",
     "quorate member remove 3",
   ],
   LeaderChanges: [
     with3({ leaderChanges1h: 2 }),
-    "the cluster changed its leader more than once in an hour",
+    "the cluster had more than one leader change in the last hour",
     "quorate top",
   ],
   HighFsyncDurations: [
     with3({ medianFsyncP99Us: 120_000 }),
-    "log writes take more than 100 ms at n3",
+    "p99 WAL fsync latency is above 100 ms on n3",
     "ionice -c 1 -p $(systemctl show -P MainPID quorate)",
   ],
-  SlowWrites: [
-    with3({ medianWriteP99Us: 120_000 }),
-    "one write in a hundred takes more than 100 ms at n3",
-    "quorate top",
-  ],
+  SlowWrites: [with3({ medianWriteP99Us: 120_000 }), "p99 write latency is above 100 ms on n3", "quorate top"],
   EventLoopLag: [
     with3({ eventLoopLagUs: 120_000 }),
-    "the event loop of n3 is late by more than 100 ms",
+    "the event loop of n3 lags by more than 100 ms",
     "renice -n -10 -p $(systemctl show -P MainPID quorate)",
   ],
   MemberBehind: [with3({ revision: 80_000 }), "n3 is more than 5,000 revisions behind", "systemctl restart quorate"],
   LeaseRenewalsFail: [
     all({ leaseRenewalFailures5m: 2 }),
-    "more than one lease renewal in a thousand fails in the cluster",
+    "more than 0.1 % of lease renewals fail in the cluster",
     "quorate top",
   ],
   FileDescriptorsLow: [
     with3({ openFds: 900 }),
-    "n3 has few files and sockets left",
+    "n3 has used more than 80 % of its file descriptors",
     "printf '[Service]\\nLimitNOFILE=65536\\n' | systemctl edit --stdin quorate && systemctl restart quorate",
   ],
   CertificateExpiring: [
     with3({ clientCertificateExpiresAt: NOW + 13 * DAY_MS }),
-    "the certificate that n3 shows to clients ends within 14 days",
+    "the certificate that n3 presents to clients expires within 14 days",
     "quorate certs init certs --hosts n1,n2,n3",
   ],
   NoBackup: [
     with3({ lastBackupAt: NOW - 1.1 * DAY_MS }),
-    "nobody has saved a backup of the cluster for a day",
+    "the cluster has had no backup for a day",
     "quorate snapshot save backup.snap",
   ],
   ClockSkew: [
@@ -151,7 +151,7 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
   ],
   DuplicateClientUrl: [
     [member(1), member(2), member(3, { member: { ...member(3).member, clientUrls: ["wss://n1:7400"] } })],
-    "n3 has the same address for clients as n1",
+    "n3 has the same client URL as n1",
     "quorate server --name n3 --advertise-client-urls https://$(hostname -f):7400",
   ],
   PeerUnreachable: [
@@ -170,17 +170,17 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
   ],
   PeerConnectionStalls: [
     with3({ stalledPeers: 1 }),
-    "n3 often hears nothing more from another member soon after they have connected",
+    "peer connections of n3 often stall soon after they open",
     "ip link set dev eth0 mtu 1280",
   ],
   TwoVoters: [
     [member(1), member(2)],
-    "the cluster has two members with a vote: if one fails, nobody can write",
+    "the cluster has two voting members: if one fails, it loses its quorum",
     "quorate member add n3 --peer-urls https://n3.example.org:7401",
   ],
   VersionSkew: [
     [member(1, { version: "1.10.0" }), member(2, { version: "1.10.0" }), member(3)],
-    "n3 runs release 1.2.0, and others run 1.10.0",
+    "n3 runs version 1.2.0, and others run 1.10.0",
     "npm install -g quorate@1.10.0 && systemctl restart quorate",
   ],
 };
@@ -199,7 +199,7 @@ test.each(Object.entries(PLANTED))("%s is found, alone, with a command", (id, [m
 
 test("a release candidate is older than its release", () => {
   const versions = ["1.0.0-rc.1", "1.0.0", "1.0.0"];
-  const text = "n1 runs release 1.0.0-rc.1, and others run 1.0.0";
+  const text = "n1 runs version 1.0.0-rc.1, and others run 1.0.0";
   expect(checkHealth(versions.map((version, i) => member(i + 1, { version })))).toMatchObject([{ text }]);
 });
 
@@ -209,7 +209,7 @@ test("of two builds of a release, the one that was started last is the newer one
   const found = checkHealth([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
   expect(found.map(({ member: name }) => name)).toEqual(["n1", "n3"]);
   expect(found[0]).toMatchObject({
-    text: "n1 runs release 1.2.0+b, and others run 1.2.0+a",
+    text: "n1 runs version 1.2.0+b, and others run 1.2.0+a",
     command: "npm install -g quorate@1.2.0 && systemctl restart quorate",
   });
 });

@@ -26,7 +26,7 @@ test("each trouble is found, and the log of the leader says when it begins and w
   await world.runFor(130_000);
   const found = await world.settle(cluster.findings(leader));
   expect([...new Set(found.map(({ id }) => id))].sort()).toEqual([
-    ...["PeerUnreachable", "EventLoopLag", "FileDescriptorsLow", "DuplicateClientUrl", "MemberUnstarted"],
+    ...["DuplicateClientUrl", "EventLoopLag", "FileDescriptorsLow", "MemberUnstarted", "PeerUnreachable"],
   ]);
   const apart = found.find(({ id }) => id === "PeerUnreachable")!;
   expect([one, other]).toContain(apart.member);
@@ -34,7 +34,7 @@ test("each trouble is found, and the log of the leader says when it begins and w
 
   for (const [from, to] of link) world.network.heal(from, to);
   await world.runFor(130_000);
-  expect(lines.filter((line) => line.startsWith("no longer"))).toEqual([`no longer: ${apart.text}`]);
+  expect(lines.filter((line) => line.startsWith("resolved"))).toEqual([`resolved: ${apart.text}`]);
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
 });
 

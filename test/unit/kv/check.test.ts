@@ -58,7 +58,7 @@ describe("each refusal has etcd's status and text", () => {
       "a page of a range in another order",
       () => checkRange(range({ pageBytes: 1, sortTarget: "version" })),
       "INVALID_ARGUMENT",
-      "quorate: the request is malformed: pages come in the order of their keys",
+      "quorate: the request is malformed: pagination requires ascending order by key",
     ],
     ["put without a key", () => checkPut(put("")), "INVALID_ARGUMENT", "etcdserver: key is not provided"],
     [

@@ -487,7 +487,7 @@ describe("decodeRequest", () => {
       0x01,
     );
     const before = process.memoryUsage().heapUsed;
-    for (let i = 0; i < 100; i++) expect(() => decodeRequest(long)).toThrow("ends too early");
+    for (let i = 0; i < 100; i++) expect(() => decodeRequest(long)).toThrow("truncated");
     // One such array would take 256 MiB.
     expect(process.memoryUsage().heapUsed - before).toBeLessThan(64 << 20);
   });
@@ -619,7 +619,7 @@ describe("the handshake", () => {
     expect(thrown(() => decodeServerHello(other))).toMatchObject({
       code: "PROTOCOL_VERSION",
       outcome: "rejected",
-      message: "quorate: the server speaks protocol version 2, this client version 1",
+      message: "quorate: the server uses protocol version 2, this client version 1",
       details: { server: 2, client: 1 },
     });
   });
@@ -633,6 +633,6 @@ describe("the handshake", () => {
 
   test("whoever speaks another protocol altogether is not taken for one of ours", () => {
     expect(() => decodeClientHello(encodeUtf8("GET / HTTP/1.1"))).toThrow(RangeError);
-    expect(() => decodeServerHello(Uint8Array.from(pack(["redis", 1])))).toThrow("not a greeting");
+    expect(() => decodeServerHello(Uint8Array.from(pack(["redis", 1])))).toThrow("not a hello message");
   });
 });

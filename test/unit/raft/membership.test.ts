@@ -113,7 +113,7 @@ describe("confFault", () => {
     ["an id twice", { ...three, voters: [m(1), m(1)] }, "ascending"],
     ["a voter that is a learner", conf([1, 2], { learners: [2] }), "a learner votes"],
     ["an outgoing voter that is a learner", conf([1], { votersOutgoing: [1, 2], learners: [2] }), "a learner votes"],
-    ["learnersNext without a joint phase", conf([1], { learnersNext: [2] }), "no subset"],
+    ["learnersNext without a joint phase", conf([1], { learnersNext: [2] }), "not a subset"],
     ["learnersNext that votes", conf([1, 2], { votersOutgoing: [1, 2], learnersNext: [2] }), "also in learnersNext"],
     ["learners without voters", conf([], { learners: [2] }), "no voters"],
     ["autoLeave alone", { ...three, autoLeave: true }, "autoLeave"],

@@ -106,7 +106,7 @@ test("a sender that falls silent is given up, and the next one is heard", async 
   const first = stream();
   expect(first.closed).toEqual([]);
   await world.runFor(20);
-  expect(first.closed).toEqual([`no word for ${STALL_MS} ms`]);
+  expect(first.closed).toEqual([`nothing received for ${STALL_MS} ms`]);
   gone = false;
   sender.start(B, 2);
   expect(await world.until(() => ends.includes("2 ok"), 5_000)).toBe(true);

@@ -54,7 +54,7 @@ describe("a call", () => {
     ["/v3/lease/revoke", { ID: 5 }, 404, 5, "etcdserver: requested lease not found"],
     ["/v3/kv/range", { key: "YQ==", sort_order: "UP" }, 400, 3, "etcdserver: invalid sort option"],
     ["/v3/auth/authenticate", { name: "root" }, 400, 9, "etcdserver: authentication is not enabled"],
-    ["/v3/maintenance/downgrade", {}, 501, 12, "quorate: a cluster's version cannot be lowered"],
+    ["/v3/maintenance/downgrade", {}, 501, 12, "quorate: the cluster version cannot be downgraded"],
     ["/v3/nothing", {}, 404, 5, "Not Found"],
   ])("%s %j is refused as etcd does", async (path, body, status, code, message) => {
     expect(await post(path, body)).toEqual({ status, json: { error: message, code, message, details: [] } });

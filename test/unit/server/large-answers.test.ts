@@ -9,7 +9,7 @@ import { openClient, openNode } from "../../support/node.ts";
 const SHORT = 5_000;
 const LONG = 140;
 const VALUE = new Uint8Array(1_500_000);
-const TOO_LARGE = "quorate: the answer is larger than 192 MiB, the most that a member sends";
+const TOO_LARGE = "quorate: the response is larger than 192 MiB, the maximum that a member sends";
 
 const node = await openNode({}, afterAll);
 const client = await openClient({ endpoints: [node.clientUrl!], maxReceiveBytes: 4 << 20 }, afterAll);
@@ -43,7 +43,7 @@ test("an answer that is too large is an error, and the connection goes on", asyn
   const halves = reader.txn().then(op.get("b/", half), op.get("b/5", { rangeEnd: "c" }));
   await expect(halves.commit()).rejects.toMatchObject(refusal);
   expect((await reader.get("b/", { prefix: true, keysOnly: true })).kvs).toHaveLength(LONG);
-  warnings.delete("quorate: a call was slow");
+  warnings.delete("quorate: slow request");
   expect([...warnings]).toEqual([]);
 });
 

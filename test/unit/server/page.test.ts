@@ -188,7 +188,7 @@ test("the log names who changed which key, and never the value", async () => {
   await admin.put("shop/price", "old");
   await using client = await connect({ endpoints: `${node.clientUrl}/ui/socket` });
   await client.put("shop/price", "hunter2");
-  const changes = lines.filter((line) => line.startsWith("a change by the page"));
+  const changes = lines.filter((line) => line.startsWith("change made through the web UI"));
   expect(changes.at(-1)).toMatch(/"remote":"127\.0\.0\.1:\d+".*"kind":"put","keys":\["shop\/price"\]/);
   expect(lines.join("\n")).not.toContain("hunter2");
 });

@@ -69,7 +69,7 @@ describe("connectChannel", () => {
     expect(error).toMatchObject({
       code: "PROTOCOL_VERSION",
       outcome: "rejected",
-      message: "quorate: the server speaks protocol version 2, this client version 1",
+      message: "quorate: the server uses protocol version 2, this client version 1",
     });
     expect(serverSaw).toContain("protocol version 2");
   });
@@ -79,7 +79,7 @@ describe("connectChannel", () => {
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
     expect(afterMs).toBeGreaterThanOrEqual(700);
     expect(afterMs).toBeLessThan(710);
-    expect(serverSaw).toContain("did not answer");
+    expect(serverSaw).toContain("did not respond");
   });
 
   test.each([
@@ -91,7 +91,7 @@ describe("connectChannel", () => {
   ])("a server that sends %s is none of ours", async (_, frame) => {
     const { error, serverSaw } = await greetedWith((connection) => connection.send(frame));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
-    expect((error as StoreError).message).toContain("does not answer as a quorate server");
+    expect((error as StoreError).message).toContain("is not a quorate server");
     expect(serverSaw).toBeDefined();
   });
 
@@ -448,7 +448,7 @@ describe("a silent server", () => {
     rig.world.host("server").pause();
     const { error, afterMs } = await rig.settle(write);
     expect(error).toMatchObject({ code: "CONNECTION_LOST", outcome: "unknown" });
-    expect(error.message).toContain("silent");
+    expect(error.message).toContain("keep-alive timed out");
     expect(afterMs).toBeGreaterThan(3_000);
     expect(afterMs).toBeLessThan(5_000);
   });

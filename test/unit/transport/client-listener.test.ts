@@ -70,7 +70,7 @@ describe("the greeting", () => {
     const raw = await rig.raw();
     const begun = rig.world.clock.now();
     await rig.until(() => raw.closed !== undefined);
-    expect(raw.closed).toBe("no greeting in time");
+    expect(raw.closed).toBe("handshake timed out");
     expect(rig.world.clock.now() - begun).toBeGreaterThan(1_500);
     expect(rig.world.clock.now() - begun).toBeLessThan(3_500);
     expect(rig.listener.connections).toBe(0);
@@ -83,7 +83,7 @@ describe("the greeting", () => {
       raw.send();
       await rig.world.runFor(100);
     }
-    expect(raw.closed).toBe("no greeting in time");
+    expect(raw.closed).toBe("handshake timed out");
   });
 
   test("comes once the cluster has begun, since its id is not known before", async () => {
@@ -103,7 +103,7 @@ describe("the greeting", () => {
     const { error, afterMs } = await rig.failure(rig.channel({ timeoutMs: 2_000 }));
     expect(error).toMatchObject({
       code: "UNAVAILABLE",
-      message: expect.stringContaining("this member is new, and still waits for the other members"),
+      message: expect.stringContaining("this member is new, and is still waiting for its peers"),
     });
     expect(afterMs).toBeLessThan(2_000);
   });
@@ -416,7 +416,7 @@ describe("bounds", () => {
     expect(handled).toBe(5);
     rig.world.network.heal("server", "client");
     await rig.until(() => raw.closed !== undefined);
-    expect(raw.closed).toBe("answers are not read");
+    expect(raw.closed).toBe("responses are not read");
     expect(other.closed).toBeUndefined();
   });
 
@@ -467,7 +467,7 @@ describe("silence", () => {
       pinging.send([FROM_CLIENT.ping]);
       await rig.world.runFor(1_000);
     }
-    expect(silent.closed).toBe("the client is silent");
+    expect(silent.closed).toBe("keep-alive timed out");
     expect(pinging.closed).toBeUndefined();
   });
 
@@ -501,7 +501,7 @@ describe("close", () => {
     await rig.world.settle(closing);
     await rig.until(() => one.closed !== undefined && two.closed !== undefined);
     expect(one.messages.map((message) => readAnswer(message).call)).toEqual([1]);
-    expect([one.closed, two.closed]).toEqual(["the server stops", "the server stops"]);
+    expect([one.closed, two.closed]).toEqual(["the server is stopping", "the server is stopping"]);
     expect(rig.held[1]!.call.signal!.aborted).toBe(true);
     await rig.world.settle(rig.listener.close());
   });

@@ -186,7 +186,7 @@ describe("Handshake", () => {
       {},
       B,
       "CLUSTER_MISMATCH",
-      /member b is of cluster c1, not c2/,
+      /member b belongs to cluster c1, not c2/,
     ],
     ["a wrong member at the address", {}, {}, 0xdn, "MEMBER_MISMATCH", /this is member b, not d/],
     [
@@ -195,10 +195,10 @@ describe("Handshake", () => {
       {},
       B,
       "MEMBER_MISMATCH",
-      /claims to be this very member, b/,
+      /claims to be this member, b/,
     ],
-    ["a secret on the dialling side only", { secret: "s" }, {}, B, "UNAUTHENTICATED", /was given no cluster secret/],
-    ["a secret on the accepting side only", {}, { secret: "s" }, B, "UNAUTHENTICATED", /asks for a cluster secret/],
+    ["a secret on the dialling side only", { secret: "s" }, {}, B, "UNAUTHENTICATED", /has no cluster secret/],
+    ["a secret on the accepting side only", {}, { secret: "s" }, B, "UNAUTHENTICATED", /requires a cluster secret/],
     ["another secret", { secret: "s" }, { secret: "t" }, B, "UNAUTHENTICATED", /wrong cluster secret/],
     [
       "who is not admitted",
@@ -241,7 +241,7 @@ describe("Handshake", () => {
       "messages",
       body((frame) => viewOf(frame).setBigUint64(16, 5n), 2),
     );
-    expect(member.a.failures).toEqual(failed("MEMBER_MISMATCH", "this side", /member 5 answers, not b/));
+    expect(member.a.failures).toEqual(failed("MEMBER_MISMATCH", "this side", /member 5 responded, not b/));
     const proof = await new Meeting().meet(
       B,
       "messages",
@@ -260,7 +260,7 @@ describe("Handshake", () => {
       return [frame];
     });
     const [refusing, refused] = which === "sent" ? [b, a] : [a, b];
-    expect(refusing.failures).toEqual(failed("PROTOCOL_VERSION", "this side", /speaks protocol version 1, not 2/));
+    expect(refusing.failures).toEqual(failed("PROTOCOL_VERSION", "this side", /uses protocol version 1, not 2/));
     expect(refused.failures).toEqual(failed("PROTOCOL_VERSION", "the other side", /version 1, not 2/));
   });
 

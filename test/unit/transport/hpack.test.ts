@@ -39,7 +39,7 @@ describe("HPACK", () => {
   test.each([
     ["a field that nobody told", "be"],
     ["index 0", "80"],
-    ["a text beyond the end", "0005 61"],
+    ["a string beyond the end of the block", "0005 61"],
     ["a number without an end", "ffff ffff ffff ff7f"],
     ["a table larger than agreed on", "3fe2 1f"],
     ["a new size of the table behind a field", "8220"],

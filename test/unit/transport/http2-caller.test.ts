@@ -49,7 +49,7 @@ test("a server that sends its answer byte by byte is given up in time", async ()
     response.on("close", () => clearInterval(drip));
   });
   const reading = get(`http://127.0.0.1:${await listen(server)}/`, { timeoutMs: 200 });
-  await expect(reading).rejects.toThrow("no answer within 200 ms");
+  await expect(reading).rejects.toThrow("no response within 200 ms");
 });
 
 test("who has no good certificate is told so, by a member and by a server that ends the handshake for it", async () => {
@@ -66,7 +66,7 @@ test("who has no good certificate is told so, by a member and by a server that e
   (await dial(url, certs.client)).close();
   await expect(dial(url, { trustedCaFile })).rejects.toMatchObject({
     code: "TLS_FAILED",
-    message: `quorate: no secure connection to ${url}: the server asks for a client's certificate that it trusts`,
+    message: `quorate: TLS handshake failed with ${url}: the server requires a trusted client certificate`,
   });
 
   const member = await secureNetwork(certs.member).listen({
@@ -84,7 +84,7 @@ test("who has no good certificate is told so, by a member and by a server that e
   call.end();
   expect(await fields).toMatchObject({
     "grpc-status": "16",
-    "grpc-message": "quorate: no secure connection: a certificate is needed here",
+    "grpc-message": "quorate: TLS handshake failed: a certificate is required",
   });
   stranger.close();
 });

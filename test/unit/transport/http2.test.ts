@@ -297,7 +297,7 @@ describe("streams of an HTTP/2 connection", () => {
     peer.send(asked(1));
     peer.connection.close();
     peer.send(asked(3));
-    expect(peer.ends()).toEqual([`good-bye ${CODE.none}: the member stops`]);
+    expect(peer.ends()).toEqual([`good-bye ${CODE.none}: the member is stopping`]);
     expect([peer.exchanges.length, peer.connection.isOver]).toEqual([1, false]);
     peer.exchanges[0]!.end();
     expect(peer.read()).toMatchObject([{ type: TYPE.headers, id: 1 }]);
@@ -319,7 +319,7 @@ describe("streams of an HTTP/2 connection", () => {
     beats(7_220);
     expect(peer.ends()).toEqual([]);
     beats(1);
-    expect(peer.ends()).toEqual([`good-bye ${CODE.none}: no answer to a ping`]);
+    expect(peer.ends()).toEqual([`good-bye ${CODE.none}: ping timed out`]);
     expect(peer.aborted).toBe(1);
   });
 });
@@ -332,11 +332,11 @@ describe("hostile input to an HTTP/2 connection", () => {
     ["a frame that is too large", [frame(TYPE.data, 0, 1, new Uint8Array((16 << 10) + 1)).subarray(0, 9)], 6],
     ["a ping of another length", [frame(TYPE.ping, 0, 0, [1])], 6],
     ["settings of another length", [frame(TYPE.settings, 0, 0, [1])], 6],
-    ["a frame within a block of headers", [half, frame(TYPE.ping, 0, 0, new Uint8Array(8))], 1],
+    ["a frame inside a header block", [half, frame(TYPE.ping, 0, 0, new Uint8Array(8))], 1],
     ["a body without a request", [frame(TYPE.data, 0, 3, [1])], 1],
     ["a stream that was passed over", [asked(5), asked(3)], 1],
     ["more padding than frame", [frame(TYPE.data, FLAG.padded, 1, [9, 1])], 1],
-    ["headers that cannot be read", [frame(TYPE.headers, FLAG.endHeaders, 3, [0xff, 0xff])], 9],
+    ["headers that cannot be decoded", [frame(TYPE.headers, FLAG.endHeaders, 3, [0xff, 0xff])], 9],
     ["a window that overflows", [frame(TYPE.window, 0, 0, number(2 ** 31 - 1))], 3],
     ["empty parts of headers without an end", [half, ...many(10_001, frame(TYPE.continuation, 0, 3))], 11],
     ["large headers without an end", [half, ...many(5, frame(TYPE.continuation, 0, 3, new Uint8Array(16 << 10)))], 11],
@@ -364,7 +364,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     }
     expect([peer.aborted, peer.connection.isOver]).toEqual([27_000, false]);
     cancel(10_001);
-    expect(peer.ends()).toEqual([`good-bye ${CODE.calm}: too many frames that ask for nothing`]);
+    expect(peer.ends()).toEqual([`good-bye ${CODE.calm}: too many frames without a request`]);
   });
 
   test("a few bytes that stand for megabytes of headers cost their stream", () => {
@@ -417,13 +417,13 @@ describe("hostile input to an HTTP/2 connection", () => {
     const stuck = new Peer({ backlogBytes: 1 << 20 });
     stuck.send(asked(1));
     while (!stuck.connection.isOver) stuck.exchanges[0]!.write(new Uint8Array(1 << 16));
-    expect(stuck.ends()).toEqual([expect.stringMatching("bytes wait for the other side")]);
+    expect(stuck.ends()).toEqual([expect.stringMatching("bytes are queued for sending")]);
     const deaf = new Peer();
     for (let i = 0; i < 10_001; i++) {
       deaf.send(frame(TYPE.ping, 0, 0, new Uint8Array(8)));
       if (i % 1_000 === 0) deaf.connection.tick();
     }
-    expect(deaf.ends()).toEqual([expect.stringMatching("reads nothing")]);
+    expect(deaf.ends()).toEqual([expect.stringMatching("has stopped reading")]);
   });
 
   test.each([

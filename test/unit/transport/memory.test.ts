@@ -117,7 +117,7 @@ describe("MemoryNetwork's faults", () => {
     wire.network.heal(from, to);
     await wire.run(10);
     // The listening side may have seen it; it then hears of the end.
-    expect(wire.events).toEqual(from === "a" ? [] : ["b: the dialling side gave up"]);
+    expect(wire.events).toEqual(from === "a" ? [] : ["b: cancelled by the caller"]);
   });
 
   test("loss, duplication and reordering do what they say, and end with the fault", async () => {

@@ -168,6 +168,6 @@ describe("one port", () => {
   test("who comes over HTTP/2 when there is no room is told so", async () => {
     const { port } = await listen({ reservedFds: Number.MAX_SAFE_INTEGER });
     const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-    expect(answer).toContain("TOO_MANY_CONNECTIONS: no room for another connection");
+    expect(answer).toContain("TOO_MANY_CONNECTIONS: connection limit reached");
   });
 });

@@ -296,10 +296,10 @@ describe("PeerMesh: connecting", () => {
       "another cluster",
       { self: { id: idOf("m1"), clusterId: clusterId(0xc2), incarnation: 1 } },
       {},
-      "CLUSTER_MISMATCH member 2 is of cluster c1, not c2 (docs/operations/backup-and-restore.md#restore)",
+      "CLUSTER_MISMATCH member 2 belongs to cluster c1, not c2 (docs/operations/backup-and-restore.md#restore)",
     ],
-    ["no secret where one is asked for", {}, { secret: "s" }, "UNAUTHENTICATED this member asks for a cluster secret"],
-    ["a secret where none is", { secret: "s" }, {}, "UNAUTHENTICATED this member was given no cluster secret"],
+    ["no secret where one is asked for", {}, { secret: "s" }, "UNAUTHENTICATED this member requires a cluster secret"],
+    ["a secret where none is", { secret: "s" }, {}, "UNAUTHENTICATED this member has no cluster secret configured"],
     ["another secret", { secret: "s" }, { secret: "t" }, "UNAUTHENTICATED wrong cluster secret"],
   ];
   test.each(refusals)("%s: never connected, said once in both logs, tried again at ease", async (_what, a, b, text) => {
@@ -563,7 +563,7 @@ describe("PeerMesh: connections that end", () => {
       await town.run(1_900);
       expect(deaf.mesh.connected(deaf === one ? two.id : one.id)).toBe(true);
       await town.run(1_200);
-      expect(deaf.events.at(-1)).toMatch(/^down m\d no word for 3000 ms$/);
+      expect(deaf.events.at(-1)).toMatch(/^down m\d nothing received for 3000 ms$/);
       town.heal(one, two);
       expect(await town.together(one, two, 2_500)).toBe(true);
       await town.run(10_000);
@@ -643,7 +643,7 @@ describe("PeerMesh: connections that end", () => {
     ]);
     // The old run is kept out while the newer one is connected.
     expect(one.mesh.connected(two.id)).toBe(false);
-    expect(two.logged("a later run of 1 is connected").length).toBe(1);
+    expect(two.logged("a newer incarnation of 1 is connected").length).toBe(1);
   });
 
   test("close ends every connection with a word, takes no more, and calls nobody afterwards", async () => {
@@ -655,7 +655,7 @@ describe("PeerMesh: connections that end", () => {
     await town.world.settle(Promise.all([one.mesh.close(), one.mesh.close()]));
     await town.run(100);
     expect(events.length).toBe(before);
-    expect(two.events.at(-1)).toBe("down m1 STOPPED: this member closes");
+    expect(two.events.at(-1)).toBe("down m1 STOPPED: this member is closing");
     expect(one.say(two, "x")).toBe(false);
     one.mesh.flush();
     one.mesh.setPeers(listOf(two));
@@ -1086,6 +1086,6 @@ describe("PeerMesh over real sockets", () => {
     stream.close("done");
     expect(members.flatMap(({ events }) => events).filter((event) => event.startsWith("down"))).toEqual([]);
     await one.mesh.close();
-    await until(() => two.events.at(-1) === "down m1 STOPPED: this member closes");
+    await until(() => two.events.at(-1) === "down m1 STOPPED: this member is closing");
   });
 });

@@ -107,16 +107,16 @@ describe("a client is told why it gets no connection, and the log has one line",
       "without a certificate",
       () => ({
         dials: secureNetwork({ trustedCaFile: certs.client.trustedCaFile }),
-        hears: "a certificate is needed here",
-        logs: "warn a connection was refused: a certificate is needed here",
+        hears: "a certificate is required",
+        logs: "warn rejected a connection: a certificate is required",
       }),
     ],
     [
       "with the certificate of another authority",
       () => ({
         dials: secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile }),
-        hears: "no trusted authority has signed the certificate",
-        logs: "warn a connection was refused: no trusted authority has signed the certificate",
+        hears: "the certificate is not signed by a trusted CA",
+        logs: "warn rejected a connection: the certificate is not signed by a trusted CA",
       }),
     ],
     [
@@ -124,7 +124,7 @@ describe("a client is told why it gets no connection, and the log has one line",
       () => ({
         dials: secureNetwork(expired.client),
         hears: "the certificate has expired",
-        logs: "warn a connection was refused: the certificate has expired",
+        logs: "warn rejected a connection: the certificate has expired",
       }),
     ],
   ])("%s", async (_, plan) => {
@@ -132,7 +132,7 @@ describe("a client is told why it gets no connection, and the log has one line",
     const { dials, hears, logs: line } = plan();
     const error = await failure(dials.dial(listener.url, LIMITS));
     expect(error).toMatchObject({ code: "TLS_FAILED", outcome: "rejected" });
-    expect(error.message).toBe(`quorate: no secure connection to ${listener.url}: ${hears}`);
+    expect(error.message).toBe(`quorate: TLS handshake failed with ${listener.url}: ${hears}`);
     await failure(dials.dial(listener.url, LIMITS));
     expect(logs.filter((each) => !each.startsWith("debug"))).toEqual([line]);
     expect(connections).toEqual([]);
@@ -152,29 +152,32 @@ describe("a client is told why it gets no connection, and the log has one line",
     const { listener, logs, port } = await serve(certs.member);
     const url = listener.url.replace("wss", "ws");
     const error = await failure(new WebSocketNetwork().dial(url, LIMITS));
-    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("only TLS is spoken here") });
-    expect(logs).toEqual(["warn a connection was refused: only TLS is spoken here"]);
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("this port requires TLS") });
+    expect(logs).toEqual(["warn rejected a connection: this port requires TLS"]);
     // A client of gRPC hears it too, as far as it listens.
     const socket = tcpConnect(port, "127.0.0.1").setEncoding("latin1");
     socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
     let heard = "";
     for await (const chunk of socket) heard += chunk;
-    expect(heard).toContain("TLS_FAILED: only TLS is spoken here");
+    expect(heard).toContain("TLS_FAILED: this port requires TLS");
   });
 
   test("with TLS at a plain port", async () => {
     const { listener, logs } = await serve(undefined);
     const error = await failure(secureNetwork(certs.client).dial(listener.url.replace("ws", "wss"), LIMITS));
-    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("no TLS is spoken there") });
-    expect(logs).toEqual(["warn a connection was refused: no TLS is spoken here"]);
+    expect(error).toMatchObject({
+      code: "TLS_FAILED",
+      message: expect.stringContaining("the server does not use TLS"),
+    });
+    expect(logs).toEqual(["warn rejected a connection: this port does not use TLS"]);
   });
 
   test("a client's certificate is no member's", async () => {
     const { listener, logs } = await serve(certs.member, { isForPeers: true });
     await secureNetwork(certs.member).dial(listener.url, LIMITS);
     const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
-    expect(error.message).toContain("the certificate is a client's, not a member's");
-    expect(logs).toEqual(["warn a connection was refused: the certificate is a client's, not a member's"]);
+    expect(error.message).toContain("this is a client certificate, not a peer certificate");
+    expect(logs).toEqual(["warn rejected a connection: this is a client certificate, not a peer certificate"]);
   });
 });
 
@@ -250,8 +253,8 @@ describe("handshakes that do not end", () => {
       }),
     ]);
     expect(logs.filter((line) => line.startsWith("warn")).sort()).toEqual([
-      "warn a connection was refused: the TLS handshake was not finished in time",
-      "warn a connection was refused: the other side ended the TLS handshake: it may not trust this certificate",
+      "warn rejected a connection: the TLS handshake timed out",
+      "warn rejected a connection: the other side aborted the TLS handshake: it may not trust this certificate",
     ]);
   });
 
@@ -268,7 +271,7 @@ describe("handshakes that do not end", () => {
     await handshake(28 << 10);
     expect(logs).toEqual([]);
     await handshake(36 << 10);
-    expect(logs).toEqual(["warn a connection was refused: the TLS handshake has more than 32768 bytes"]);
+    expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
   });
 
   test("give up their place to others, who may try again", async () => {
@@ -329,7 +332,7 @@ describe("the work of decrypting", () => {
 
 describe("a client refuses a member", () => {
   test.each<[string, () => TlsFiles, () => TlsFiles, RegExp]>([
-    ["of another authority", () => foreign.member, () => certs.client, /no authority .* the server's certificate/],
+    ["of another authority", () => foreign.member, () => certs.client, /the server's certificate is not signed/],
     ["whose certificate has expired", () => expired.member, () => certs.client, /the server's certificate has expired/],
   ])("%s, and the member says that at once", async (_, member, client, why) => {
     const { listener, logs } = await serve(member());
@@ -337,7 +340,7 @@ describe("a client refuses a member", () => {
     expect(error).toMatchObject({ code: "TLS_FAILED", outcome: "rejected" });
     expect(error.message).toMatch(why);
     const line =
-      "warn a connection was refused: the other side ended the TLS handshake: it may not trust this certificate";
+      "warn rejected a connection: the other side aborted the TLS handshake: it may not trust this certificate";
     await vi.waitFor(() => expect(logs).toContain(line), 5_000);
   });
 
@@ -370,7 +373,7 @@ describe("certificates are exchanged on disk", () => {
     const { keyFile } = own.member;
     writeFileSync(keyFile, context(own.client).pem.key!);
     expect(await shown(port, own.client)).toBe(before);
-    expect(logs).toEqual([expect.stringContaining("new certificates cannot be used: the former ones stay")]);
+    expect(logs).toEqual([expect.stringContaining("the new certificates are invalid: keeping the previous ones")]);
 
     // A file that cannot even be looked at.
     rmSync(keyFile);
@@ -401,7 +404,7 @@ test("an authority's file that is half written is not taken for a shorter list",
   writeFileSync(file, first! + second!.slice(0, 300));
   expect(credentials.current).toBe(before);
   expect(credentials.current).toBe(before);
-  expect(logs).toEqual(["new certificates cannot be used: the former ones stay"]);
+  expect(logs).toEqual(["the new certificates are invalid: keeping the previous ones"]);
   writeFileSync(file, second! + first!);
   expect(credentials.current).not.toBe(before);
 });

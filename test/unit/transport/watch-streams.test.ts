@@ -309,7 +309,7 @@ describe("a client that breaks the rules", () => {
   const ask = (number: number): number[] => [FROM_CLIENT.watchRequest, 0, 0, 0, number, ...encodeWatchRequest(create)];
 
   test.each([
-    ["a number twice", [stream(1), stream(1)], "a call number that is in use"],
+    ["a number twice", [stream(1), stream(1)], "a call id that is in use"],
     ["a window of nothing", [stream(1, 0)], "a window out of bounds"],
     ["an unknown flag", [[...stream(1).slice(0, 5), 2, ...stream(1).slice(6)]], "unknown flag of a watch"],
     ["a watch cut short", [stream(1).slice(0, 9)], "a malformed watch"],

@@ -257,7 +257,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     stingy.send(new Uint8Array(500_000));
     await closeOf(stingy);
     await until(() => heard[0]!.closed !== undefined);
-    expect(heard[0]!).toMatchObject({ frames: [], closed: "too many bytes came before it proved who it is" });
+    expect(heard[0]!).toMatchObject({ frames: [], closed: "too many bytes received before authentication" });
     const known = await stranger(listener.url);
     await until(() => heard.length === 2);
     heard[1]!.connection.trust!();

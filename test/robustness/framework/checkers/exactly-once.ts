@@ -38,7 +38,7 @@ export function checkExactlyOnce(operations: readonly OnceOperation[], effects: 
   for (const { revision, key, id, count } of effects) {
     if (revision < before) return violation(`the history goes back from revision ${before} to ${revision}`);
     before = revision;
-    if (!known.has(id)) return violation(`"${id}" at revision ${revision} was written by nobody`);
+    if (!known.has(id)) return violation(`"${id}" at revision ${revision} was not written by any operation`);
     let at = revisions.get(id);
     if (at === undefined) revisions.set(id, (at = new Set()));
     at.add(revision);
