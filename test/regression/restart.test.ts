@@ -180,7 +180,7 @@ test("a member that looks into another directory than its own names it", async (
   const { ready, launcher } = await startCluster(dir);
   const { clientUrl, peerUrl } = ready.members[2]!;
   process.kill(ready.members[2]!.pid, "SIGKILL");
-  await launcher.until(({ stderr }) => /n3 .*ended/.test(stderr));
+  await launcher.until(({ stderr }) => /n3 .*exited/.test(stderr));
   const other = join(temporaryDir(), "mistyped");
   const config = join(dir, "cluster.config.json");
   const addresses = ["--listen-client-urls", clientUrl, "--listen-peer-urls", peerUrl];
