@@ -28,7 +28,7 @@ export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
  * The cluster's own tokens hold the number of a user. JSON Web Tokens (JWTs) are signed by external issuers, and hold
  * the name.
  */
-type Login = TokenClaims | { readonly name: string; readonly expiresAt: number };
+type Login = TokenClaims | { readonly name: string; readonly startsAt: number; readonly expiresAt: number };
 
 /**
  * The maximum number of tokens cached as valid. Beyond that, the cache is cleared, and signatures are verified again.
@@ -168,7 +168,8 @@ export class Authenticator {
       login = readToken(token, this.#signer) ?? this.#readJwt(bearer);
       if (login !== undefined) this.#tokens.set(token, login);
     }
-    return login;
+    // A token that comes too early stays in the cache. Otherwise each request would verify its signature again.
+    return login !== undefined && "name" in login && login.startsAt > this.#o.clock.wallNow() ? undefined : login;
   }
 
   /** A token without an expiry is rejected, because it could never be revoked. */
@@ -176,17 +177,14 @@ export class Authenticator {
     if (this.#withoutJwt.has(bearer)) return undefined;
     const { token } = bearer;
     const claims = this.#invalid.has(token) ? undefined : this.#o.readJwt?.(token);
-    if (claims === undefined) {
+    const { username, exp, nbf = 0 } = claims ?? {};
+    if (typeof username !== "string" || typeof exp !== "number" || typeof nbf !== "number") {
       this.#withoutJwt.add(bearer);
       if (this.#invalid.size === 0) void Promise.resolve().then(() => this.#invalid.clear());
       this.#invalid.add(token);
       return undefined;
     }
-    const { username, exp, nbf = 0 } = claims;
-    if (typeof username !== "string" || typeof exp !== "number" || typeof nbf !== "number") return undefined;
-    return nbf * 1_000 > this.#o.clock.wallNow() + CLOCK_SKEW_MS
-      ? undefined
-      : { name: username, expiresAt: exp * 1_000 };
+    return { name: username, startsAt: nbf * 1_000 - CLOCK_SKEW_MS, expiresAt: exp * 1_000 };
   }
 
   /**

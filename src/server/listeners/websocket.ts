@@ -132,9 +132,10 @@ const HELLO_BYTES_MAX = 4_096;
  * `FRAME_BYTES` has fewer.
  */
 const FRAME_MESSAGES_MAX = 32_768;
-/** The weight of a message on an unauthenticated connection. A message with a token to verify weighs 16 times more. */
+/** The weight of a message on an unauthenticated connection. */
 const UNAUTHENTICATED_WEIGHT = 32;
-const TOKEN_WEIGHT = 16 * UNAUTHENTICATED_WEIGHT;
+/** The same for a message with a token, whose signature may take milliseconds to verify. */
+const TOKEN_WEIGHT = 4_096;
 /** The maximum bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to validate. */
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 

@@ -64,14 +64,28 @@ test("a watch stream whose checks are rejected handles one waiting request in ea
   expect(responses).toEqual([true, true, true]);
 });
 
-test("a JSON Web Token with a wrong signature is verified once, however many requests use it", async () => {
-  const readJwt = vi.fn(() => undefined);
+async function withJwt(claims: Record<string, unknown> | undefined) {
+  const readJwt = vi.fn(() => claims);
   const { boot } = Host.prototype;
   const booting = vi.spyOn(Host.prototype, "boot").mockImplementation(function (this: Host, log) {
     return { ...boot.call(this, log), readJwt };
   });
   onTestFinished(() => booting.mockRestore());
-  const { story, server } = await withUsers(1);
+  return { ...(await withUsers(1)), readJwt };
+}
+
+const FAR_SECONDS = 2 ** 40;
+
+test.each([
+  ["a wrong signature", undefined],
+  ["no username", { exp: FAR_SECONDS }],
+  ["no expiry", { username: "root" }],
+  ["an expiry in the past", { username: "root", exp: 0 }],
+  ["a start that is no number", { username: "root", exp: FAR_SECONDS, nbf: "now" }],
+  ["a start in the future", { username: "root", exp: FAR_SECONDS, nbf: FAR_SECONDS - 1 }],
+  ["an unknown user", { username: "nobody", exp: FAR_SECONDS }],
+])("a JSON Web Token with %s is verified once, however many requests use it", async (_, claims) => {
+  const { story, server, readJwt } = await withJwt(claims);
   // Over HTTP/2, each call has an identity of its own.
   const [first, second] = [{ token: "a.b.c" }, { token: "a.b.c" }];
   const calls = [first, first, second].map((identity) =>
@@ -79,6 +93,16 @@ test("a JSON Web Token with a wrong signature is verified once, however many req
   );
   expect(await story.settle(Promise.all(calls))).toEqual(Array(3).fill("UNAUTHENTICATED"));
   expect(readJwt).toHaveBeenCalledTimes(1);
+});
+
+test("a JSON Web Token that came too early is valid when its time has come", async () => {
+  const claims = { username: "root", exp: FAR_SECONDS, nbf: 0 };
+  const { story, server } = await withJwt(claims);
+  claims.nbf = server.clock.wallNow() / 1_000 + 62;
+  const identity = { token: "a.b.c" };
+  expect(server.isAuthenticated(identity)).toBe(false);
+  await story.world.runFor(3_000);
+  expect(server.isAuthenticated(identity)).toBe(true);
 });
 
 test("all addresses together get 48 password checks, and an administrator can still add a user", async () => {
@@ -197,6 +221,31 @@ const PUT = { kind: "put", key: Uint8Array.of(1), value: new Uint8Array(8_000) }
 
 test("at most 64 KiB of an unauthenticated frame are decoded", async () => {
   expect(await errorsOfFrame(Array(9).fill(PUT))).toEqual(["TOO_MANY_REQUESTS", ...Array(8).fill("UNAUTHENTICATED")]);
+});
+
+test("an unauthenticated frame has at most 8 tokens", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const resultOf = async (tokens: number): Promise<string> => {
+    const limits = { maxFrameBytes: 1 << 20, timeoutMs: 30_000 };
+    const connection = await new WebSocketNetwork().dial(node.clientUrl!, limits);
+    onTestFinished(() => connection.close("the test is over"));
+    const [hello, logins, ping] = [new FrameWriter(64), new FrameWriter(64), new FrameWriter(64)];
+    hello.plain(FROM_CLIENT.hello, encodeClientHello());
+    for (let i = 0; i < tokens; i++) logins.plain(FROM_CLIENT.login, Uint8Array.of(97 + i));
+    ping.plain(FROM_CLIENT.ping);
+    await new Promise((resolve) => {
+      connection.onFrame = resolve;
+      connection.send(hello.finish());
+    });
+    return new Promise((resolve) => {
+      connection.onClose = resolve;
+      connection.onFrame = (frame) => decodeFrame(frame, ([type]) => type === FROM_SERVER.pong && resolve("pong"));
+      connection.send(logins.finish());
+      connection.send(ping.finish());
+    });
+  };
+  expect([await resultOf(8), await resultOf(9)]).toEqual(["pong", expect.stringContaining("too many messages")]);
 });
 
 test("an unauthenticated request does not keep its frame in memory", async () => {
