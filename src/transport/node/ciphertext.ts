@@ -26,7 +26,10 @@ export class CiphertextStream extends Duplex {
     plain.on("close", () => this.destroy());
   }
 
-  /** A TLS socket over a stream has no addresses and no TCP options. This gives it those of `plain`. */
+  /**
+   * A TLS socket over a stream has no addresses and no TCP options. This gives it those of `plain`, and drops its empty
+   * writes.
+   */
   lendTo(secure: Socket): void {
     const { plain } = this;
     Object.defineProperties(secure, {
@@ -38,6 +41,12 @@ export class CiphertextStream extends Duplex {
       plain.setKeepAlive(isEnabled, delayMs);
       return secure;
     };
+    // Over a stream, Node.js allows one write at a time, but its TLS does not count an empty one. HTTP makes such writes.
+    const { _write, _writev } = secure;
+    secure._write = (chunk, encoding, done) =>
+      chunk.length === 0 ? done() : _write.call(secure, chunk, encoding, done);
+    secure._writev = (chunks, done) =>
+      chunks.every(({ chunk }) => chunk.length === 0) ? done() : _writev?.call(secure, chunks, done);
   }
 
   override _read(): void {

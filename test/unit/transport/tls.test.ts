@@ -330,6 +330,31 @@ describe("the work of decrypting", () => {
   });
 });
 
+test("an empty write completes without reaching the stream below TLS", async () => {
+  const lent = vi.spyOn(CiphertextStream.prototype, "lendTo");
+  onTestFinished(() => lent.mockRestore());
+  const { port } = await serve(certs.member);
+  const client = tlsConnect({ port, host: "127.0.0.1", ...context(certs.client).pem });
+  onTestFinished(() => void client.destroy());
+  await expect.poll(() => lent.mock.calls.length, { timeout: 30_000 }).toBe(1);
+  const [secure] = lent.mock.calls[0]!;
+  const send = (...texts: string[]): Promise<unknown> => {
+    secure.cork();
+    const writes = texts.map((text) => new Promise((resolve) => secure.write(text, resolve)));
+    secure.uncork();
+    return Promise.all(writes);
+  };
+  await send("a");
+  const written = vi.spyOn(CiphertextStream.prototype, "write");
+  onTestFinished(() => written.mockRestore());
+  await send("");
+  await send("", "");
+  expect(written).not.toHaveBeenCalled();
+  await send("", "b");
+  secure.end();
+  expect((await client.setEncoding("utf8").toArray()).join("")).toBe("ab");
+});
+
 describe("a client refuses a member", () => {
   test.each<[string, () => TlsFiles, () => TlsFiles, RegExp]>([
     ["of another authority", () => foreign.member, () => certs.client, /the server's certificate is not signed/],
