@@ -1,6 +1,6 @@
 /**
- * `npx tsx bench/embedded.ts`: a member inside this process: gets a second through its client without a socket, alone and leading
- * two others; what importing the library costs. `--json FILE` writes the same figures.
+ * `npx tsx bench/embedded.ts`: benchmarks an embedded member. Measures gets per second through the in-process client,
+ * alone and as the leader of three, and the cost of importing the library. `--json FILE` writes the same results.
  */
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ import { median, shown } from "./support/statistics.ts";
 const { values } = flags({
   options: {
     seconds: { type: "string", default: "3" },
-    /** Under way at once, where the caller waits for a round. */
+    /** The calls in flight, for reads that wait for a round trip. */
     clients: { type: "string", default: "100" },
     imports: { type: "string", default: "5" },
     json: { type: "string" },
@@ -28,7 +28,7 @@ const seconds = Number(values.seconds);
 const clients = Number(values.clients);
 const imports = Number(values.imports);
 const KEYS = 10_000;
-/** Calls between two looks at the clock. */
+/** Calls between two reads of the clock. */
 const STRIDE = 64;
 const IMPORT_SECONDS = 0.5;
 
@@ -101,7 +101,7 @@ async function fill(client: Client): Promise<void> {
   }
 }
 
-/** Answers themselves are looked at, so that nothing of a call can be left out. */
+/** Checks each response, so that no part of a call can be optimized away. */
 async function measure(what: string, inFlight: number, get: (key: string) => Promise<Found>): Promise<void> {
   const keys = Array.from({ length: KEYS }, (_, i) => keyOf(i));
   const loop = async (first: number, until: number): Promise<number> => {
@@ -125,7 +125,7 @@ async function measure(what: string, inFlight: number, get: (key: string) => Pro
   progress.done(seconds, `${what}: ${shown(opsPerSecond)}/s`);
 }
 
-/** The client of the one that leads. */
+/** Returns the leader's client. */
 async function leading(nodes: readonly Member[]): Promise<Client> {
   for (;;) {
     for (const node of nodes) {
@@ -137,7 +137,7 @@ async function leading(nodes: readonly Member[]): Promise<Client> {
   }
 }
 
-/** In a process of its own: time from before the import to after it, and the memory that it added. */
+/** Measures the import's duration and added memory, in a separate process. */
 function importCost(): { readonly ms: number; readonly mb: number } {
   const program = `
     const memory = process.memoryUsage().rss, begun = performance.now();

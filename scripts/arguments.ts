@@ -1,10 +1,10 @@
-/** The command lines of the scripts. A flag or number that is not understood must not become a run that does nothing. */
+/** Argument parsing for the scripts. An invalid flag or number must not lead to a run that does nothing. */
 import { readFileSync } from "node:fs";
 import { type ParseArgsConfig, parseArgs } from "node:util";
 
 /**
- * Parses the flags of the script that was started. After `--help` or a wrong flag it prints `usage`, and ends the
- * process. Default: the comment at the head of the script.
+ * Parses the running script's flags. On `--help` or an invalid flag, prints `usage` and exits. `usage` defaults to the
+ * script's first comment.
  */
 export function flags<const T extends ParseArgsConfig>(
   config: T,
@@ -35,7 +35,7 @@ export function whole(text: string, name: string, least: number, most: number): 
   return value;
 }
 
-/** Of those that only ever count something: at least one of it. */
+/** Parses a count, which is at least 1. */
 export function count(text: string, name: string): number {
   return whole(text, name, 1, 10_000_000);
 }

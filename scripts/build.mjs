@@ -54,9 +54,9 @@ const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
   "@noble/hashes/sha2.js": "./src/browser/no-snapshots.ts",
 };
-/** Browsers read the page's script in parts that have about this many characters. */
+/** The web UI's script is split into parts of about this many characters. */
 const PART_SIZE = 40_000;
-/** A line of the bundle ends at the first place after this many characters. */
+/** A line of the bundle breaks at the first opportunity after this many characters. */
 const LINE_LENGTH = 120;
 const ENTRIES = { index: "src/index.ts", testing: "src/testing/index.ts" };
 
@@ -84,7 +84,7 @@ function run(command, args, options = {}) {
   if (status !== 0) throw new Error(`${command} ended with ${status}`);
 }
 
-/** The commit of the sources, such as `1a2b3c4`, or `1a2b3c4.changed`. Without git, a number that only these sources have. */
+/** The commit of the sources, such as `1a2b3c4` or `1a2b3c4.changed`. Without git, a digest of the sources. */
 function commit() {
   const words = ["describe", "--always", "--exclude", "*", "--dirty=.changed"];
   // An unpacked archive may lie in the repository of another project.
@@ -139,7 +139,7 @@ function build() {
   }
 }
 
-/** Removes what builds left that were killed. */
+/** Removes the leftovers of killed builds. */
 function removeAbandoned() {
   for (const name of readdirSync(root)) {
     const pid = /^\.dist-(\d+)/.exec(name)?.[1];
@@ -152,7 +152,7 @@ function removeAbandoned() {
   }
 }
 
-/** Two builds may end at the same time: either of them will do. */
+/** Two builds may finish at the same time. Either one will do. */
 function replace() {
   const old = `${fresh}-old`;
   if (existsSync(dist)) move(dist, old);
@@ -196,7 +196,10 @@ function withShortVariables(path, text) {
   return code.replaceAll("__private__", "#");
 }
 
-/** Node.js prints a line when a program ends with an error. esbuild could break lines too, but would make the short names longer. */
+/**
+ * Breaks long lines, because Node.js prints the source line of an uncaught error. esbuild could do it too, but would
+ * lengthen the short names.
+ */
 function inShortLines(path, text) {
   const { parseSync } = require("rolldown/utils");
   const starts = [];
@@ -222,15 +225,15 @@ function inShortLines(path, text) {
 }
 
 /**
- * If an error ends a program, Node.js first prints the line that made the error. Here that line is minified code, and the message comes after it.
- * Node.js leaves the line out if it contains these words.
+ * For an uncaught error, Node.js prints the source line before the message. Here that line is minified code. Node.js
+ * omits the line if it contains this marker.
  */
 function withoutLine(text, name = "StoreError") {
   // Once in each line is enough.
   return text.replaceAll(new RegExp(`^(.*?\\bnew ${name}\\()`, "gm"), "$1/*node-do-not-add-exception-line*/");
 }
 
-/** Their licences ask for it. */
+/** The licences of the bundled libraries require this. */
 function writeLicences(inputs) {
   const packages = new Set(inputs.flatMap((path) => path.match(/^.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []));
   // Packages share one copy of the terms of MIT or Apache. Each keeps the rest of its file, such as the copyright.
@@ -253,8 +256,8 @@ function writeLicences(inputs) {
 
 function bundle() {
   const { buildSync, transformSync } = require("esbuild");
-  // esbuild splits ES modules only, so each part becomes CommonJS afterwards. It would look up each name of another part at each use, by a
-  // getter: a put took a tenth more processor time. As constants they cost nothing, and the parts load sooner.
+  // esbuild splits only ES modules, so each chunk is converted to CommonJS afterwards. It would access each import
+  // through a getter, which cost a put a tenth more CPU time. Constants cost nothing, and the chunks load faster.
   const constants = (text) =>
     text
       // A user's bundler cannot follow esbuild's wrapper of `require`, with which bundled libraries load the modules of Node.js.
@@ -287,7 +290,7 @@ function bundle() {
   });
   for (const { path, text } of node.outputFiles) {
     const url = { define: { "import.meta.url": "ownUrl" }, banner: text.includes("import.meta.url") ? banner : "" };
-    // Nobody looks for names in the libraries for certificates, tokens and logs, and these are a fifth of everything.
+    // Names do not matter in the libraries for certificates, tokens and logs, which are a fifth of the bundle.
     const minifyIdentifiers = /^(certificates|jwt|logging)-/.test(basename(path));
     const code = transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code;
     writeFileSync(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
@@ -315,8 +318,9 @@ function bundle() {
 }
 
 /**
- * One file for the page of `/ui/`, with its scripts and style. The browser runs nothing else: the member sends their hashes along. The large
- * script comes in parts, each of which sees the names of the others, because a browser has one scope for all scripts that are no modules.
+ * Builds the web UI (`/ui/`) as one file with its scripts and style. The member sends their hashes in the content
+ * security policy, so the browser runs nothing else. The large script is split into parts that see each other's names,
+ * because classic scripts share one scope.
  */
 function page() {
   const { buildSync, transformSync } = require("esbuild");
@@ -335,7 +339,7 @@ function page() {
     if (parts.at(-1).length > PART_SIZE) parts.push("");
     parts.push(parts.pop() + small(module, "js"));
   }
-  // A browser knows no address for these scripts, so errors and profiles show this name.
+  // Inline scripts have no URL, so errors and profiles show this name.
   const scripts = parts.map((part, i) => `"use strict";${part}\n//# sourceURL=/ui/${i + 1}.js`);
   const [first, ...later] = [small(source("start.ts"), "ts"), ...scripts].map((text) =>
     text.replaceAll("</script", "<\\/script"),
@@ -355,7 +359,7 @@ function page() {
   return built;
 }
 
-/** Old releases of Node.js must be able to read this, to say what is wrong. */
+/** Old Node.js releases must be able to parse this, so that it can report the problem. */
 function checkOfNode() {
   const { node } = require("../package.json").engines;
   return `"use strict";
@@ -366,8 +370,9 @@ if (typeof require("zlib").crc32 !== "function") {
 }
 
 /**
- * A program may import quorate while one of its libraries requires it. Both get the same copy, so the classes are the same. The names are
- * listed here, and hidden from Node.js behind a variable: it would read the whole library for them, which takes longer than to run it.
+ * An application may import quorate while one of its libraries requires it. Both get the same copy, so the classes are
+ * the same. The export names are listed here, and the module is hidden behind a variable. Otherwise Node.js would scan
+ * the whole library for them, which takes longer than running it.
  */
 function writeEntry(name, types) {
   const load = `require("./node.cjs");\nconst quorate = require("./cjs/${name}.js");\n`;
@@ -379,8 +384,8 @@ function writeEntry(name, types) {
 }
 
 /**
- * Keeps the declarations to which the entries of the package lead, which are less than half. Comments stay where editors show them: in the files
- * whose names the entries export.
+ * Keeps only the declarations that are reachable from the package's entry points, which are less than half. Comments
+ * stay where editors show them: in the files whose names the entry points export.
  */
 function removeInternalTypes() {
   const leadsTo = (file) =>

@@ -1,4 +1,7 @@
-/** Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/e2e/cli/config.test.ts holds them equal. */
+/**
+ * Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/e2e/cli/config.test.ts checks
+ * that they match.
+ */
 import { writeFileSync } from "node:fs";
 import { toJsonSchema } from "@valibot/to-json-schema";
 import { ClusterConfigSchema } from "../src/cli/config.ts";

@@ -20,14 +20,14 @@ function fail(reason) {
   process.exit(1);
 }
 
-/** Below 1.0.0, the second number stands for what breaks programs, and the third for everything else. */
+/** Below 1.0.0, the second number is for breaking changes, and the third for everything else. */
 function versionAfter(version, isBreaking) {
   const [major, minor, patch] = version.split(".").map(Number);
   if (major === 0) return isBreaking ? `0.${minor + 1}.0` : `0.${minor}.${patch + 1}`;
   return isBreaking ? `${major + 1}.0.0` : `${major}.${minor + 1}.0`;
 }
 
-/** Writes the version and its date wherever they stand. */
+/** Writes the version and its date to every file that has them. */
 function write(version, changelog) {
   run("npm", "version", version, "--no-git-tag-version", "--allow-same-version", "--ignore-scripts");
   const source = "src/base/version.ts";
@@ -36,12 +36,12 @@ function write(version, changelog) {
   writeFileSync("CHANGELOG.md", changelog.replace(UNRELEASED, `${UNRELEASED}\n## ${version} (${today})\n`));
 }
 
-/** The packed file, made from nothing. */
+/** Packs the tarball from a clean build. */
 function pack(to) {
   rmSync("dist", { recursive: true, force: true });
   mkdirSync(to);
   const said = execFileSync("npm", ["pack", "--json", "--pack-destination", to], { encoding: "utf8", shell });
-  // The build may speak first.
+  // The build may print before the JSON.
   return JSON.parse(said.slice(said.search(/^\[/m)))[0];
 }
 

@@ -1,6 +1,7 @@
 /**
- * `node --require ./scripts/run-ts.cjs FILE.ts ...` runs a TypeScript program as tsx does, for a second less of processor time: tsx passes
- * every module through its hooks, and this makes one file of them all. The file is used again until a source changes.
+ * `node --require ./scripts/run-ts.cjs FILE.ts ...` runs TypeScript as tsx does, with a second less CPU time. tsx
+ * passes every module through its hooks, while this bundles them into one file. The bundle is reused until a source
+ * changes.
  */
 const { spawnSync } = require("node:child_process");
 const { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } = require("node:fs");
@@ -23,7 +24,7 @@ function isFresh(file) {
 async function bundle(program, file) {
   const { build } = require("esbuild");
   const sources = { [__filename]: changedAt(__filename) };
-  // Modules find their files, and the package its own name, as if each still stood in its place.
+  // Modules resolve their files, and the package its own name, as if they were not bundled.
   const places = {
     name: "places",
     setup({ onLoad, onResolve }) {
@@ -48,13 +49,13 @@ async function bundle(program, file) {
     logLevel: "error",
   });
   mkdirSync(cache, { recursive: true });
-  // Another process may make the same one now: each finds a whole file.
+  // Another process may write the same bundle now, so replace it atomically.
   const own = `${file}.${process.pid}`;
   writeFileSync(own, `//${JSON.stringify(sources)}\n${outputFiles[0].text}`);
   renameSync(own, file);
 }
 
-/** In a process of its own, so that the program's has nothing that tsx would not leave there either. */
+/** Bundles in a separate process, so that the script's process has no state that tsx would not leave there. */
 function bundleElsewhere(program, file) {
   const { status } = spawnSync(process.execPath, [__filename, program, file], {
     stdio: ["ignore", "ignore", "inherit"],
@@ -66,7 +67,7 @@ if (require.main === module) {
   bundle(process.argv[2], process.argv[3]);
 } else {
   const { runMain } = Module;
-  // Node starts the program through this property, so that a module required before may take its place.
+  // Node.js starts the main module through this property, so a preloaded module can replace it.
   Module.runMain = (program) => {
     if (!program.endsWith(".ts")) return runMain(program);
     const file = join(cache, `${relative(root, program).replaceAll(/[^\w.-]+/g, "-")}.mjs`);

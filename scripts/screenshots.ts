@@ -1,4 +1,7 @@
-/** `npm run docs:screenshots`: takes the pictures in docs/operations/web-ui from the member's web page, with a cluster of three and invented data. */
+/**
+ * `npm run docs:page`: takes the screenshots in docs/operations/web-ui from the web UI, with a cluster of three and
+ * sample data.
+ */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
@@ -7,7 +10,7 @@ import { acquireLock, connect, Election, Node, putEphemeral, Session } from "../
 import { freeBlock } from "../src/platform/node/ports.ts";
 
 const FOLDER = "docs/operations/web-ui";
-/** The page draws what the members remember: a sample every ten seconds. */
+/** The web UI plots the members' samples, which are taken every ten seconds. */
 const HISTORY_MS = Number(process.argv[2] ?? 60) * 1_000;
 
 const port = await freeBlock(6);
@@ -51,7 +54,7 @@ await delay(HISTORY_MS);
 
 const executablePath = spawnSync("which", ["chromium"], { encoding: "utf8" }).stdout.trim();
 const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
-/** PNG is three times as large, and the only format without loss that the browser gives. */
+/** PNG is three times as large, but is the only lossless screenshot format. */
 const blank = await browser.newPage();
 async function save(name: string, png: Buffer): Promise<void> {
   const webp = await blank.evaluate(`fetch("data:image/png;base64,${png.toString("base64")}")
@@ -92,5 +95,5 @@ for (const [part, sign, colorScheme] of [
   await save(name, await page.screenshot());
   await page.close();
 }
-// Sessions and those who wait end with this process.
+// The sessions and lock waiters end with this process.
 process.exit();

@@ -17,7 +17,7 @@ interface Report {
   readonly testResults: readonly {
     readonly name: string;
     readonly status: string;
-    /** Milliseconds since 1970. */
+    /** Unix time in milliseconds. */
     readonly startTime: number;
     readonly endTime: number;
     readonly message?: string;
@@ -54,7 +54,7 @@ function check(title: string, args: readonly string[]): void {
   else failures.push(title);
 }
 
-/** How long all processors have worked since the machine started, in milliseconds. */
+/** The CPU time of all cores since boot, in milliseconds. */
 function worked(): number {
   return cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0);
 }
@@ -123,7 +123,8 @@ if (isAll || isRest) {
   check("documentation site", ["node_modules/typedoc/bin/typedoc"]);
   check("API reports", ["--import", "tsx", "scripts/api-report.ts", "--check"]);
 }
-// Beside the suites: no load changes its figures (bench/micro/measure.ts). What it prints comes after theirs.
+// Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts). Its output is
+// printed after theirs.
 const guard =
   isAll || isRest
     ? spawn(process.execPath, [...RUN_TS, "bench/micro/main.ts"], { cwd: root, stdio: ["ignore", "pipe", "inherit"] })

@@ -1,4 +1,4 @@
-/** The budgets, each against the figures of this very run: no figure of another day counts. */
+/** The performance budgets. Each is checked against the results of the same run, never against an earlier one. */
 import { type Sample, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
@@ -12,7 +12,7 @@ import { PIPE } from "./upper-bound.ts";
 export interface Verdict {
   readonly budget: string;
   readonly wanted: string;
-  /** `undefined`: this run did not ask. */
+  /** `undefined` if this run did not measure it. */
   readonly measured: number | undefined;
   readonly unit: string;
   readonly met: boolean | undefined;

@@ -7,9 +7,9 @@ import { type Sample, summary } from "./comparison.ts";
 const PUT_CHART = "bench-put.svg";
 const GROWTH_CHART = "bench-growth.svg";
 
-/** Those for which this run has figures. */
+/** Writes the charts for which this run has results. */
 export function writeCharts(dir: string, samples: readonly Sample[]): void {
-  // A run of an hour must not end at a directory.
+  // An hour-long run must not fail on a missing directory.
   mkdirSync(dir, { recursive: true });
   const put = chart(samples, "put", {
     title: "put 256 B, 3 nodes: latency at throughput",
@@ -47,7 +47,7 @@ function chart(samples: readonly Sample[], question: string, axes: Axes): Chart 
     points: [...new Set(own.map(({ of }) => of))].flatMap((of): Point[] => {
       const figures = (figure: string): number | undefined => summary(samples, question, of, name, figure)?.median;
       const [x, y] = [axes.x(of, figures), figures(axes.y)];
-      // A logarithm wants something above nothing.
+      // A logarithmic axis needs positive values.
       if (x === undefined || y === undefined || !(x > 0) || !(y > 0)) return [];
       return [{ x, y, ...(axes.label === undefined ? {} : { label: axes.label(of) }) }];
     }),

@@ -1,48 +1,48 @@
-/** A running cluster of any contender, as the benchmarks see it. What differs lies in quorate.ts and etcd.ts. */
+/** A running cluster of any contender, as the benchmarks see it. The specific parts are in quorate.ts and etcd.ts. */
 import type { ChildProcess } from "node:child_process";
 import { openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { type Scratch, stop } from "../support/scratch.ts";
 
-/** What a generator does in a loop, once for each client. */
+/** The operation that each client of a load generator repeats. */
 export type LoadKind =
-  /** A key that nobody has written yet. */
+  /** Puts a new key. */
   | "put"
-  /** Exactly `keys` distinct keys, then it ends. */
+  /** Puts exactly `keys` distinct keys, then exits. */
   | "fill"
-  /** The same, a hundred keys to a directory. */
+  /** The same, with a hundred keys per directory. */
   | "fill-directories"
-  /** One of the `keys` that were filled before. */
+  /** Overwrites one of the `keys` that were filled before. */
   | "overwrite"
   | "get"
   | "get-serializable"
   /** Four gets, then a put over one of the keys. */
   | "mixed"
-  /** Each client its own key, compared by its revision. */
+  /** Compare-and-swap on the revision, one key per client. */
   | "cas"
-  /** A directory: a hundred keys. */
+  /** Reads a directory of a hundred keys. */
   | "range"
-  /** One key that all `watchers` watch: done once the last of them knows. */
+  /** Puts one key that all `watchers` watch. Completes when the last of them has the event. */
   | "watch-one"
-  /** Each watcher its own key: done once its watcher knows. */
+  /** One key per watcher. Completes when that watcher has the event. */
   | "watch-many"
   /** A renewal of one of `leases`. */
   | "lease"
-  /** Puts every 20 ms; for a line on its input it says how long no put was acknowledged that began after it. */
+  /** Puts every 20 ms. For each line on its stdin, prints the time until a put started after it is acknowledged. */
   | "fail-over";
 
 export interface Contender {
   readonly name: string;
-  /** Shown beside the table, where figures alone would mislead. */
+  /** Shown beside the table, where the results alone would mislead. */
   readonly note?: string | undefined;
-  /** The command that puts load on it; it takes the flags of load.ts. */
+  /** The command of its load generator, which takes the flags of load.ts. */
   readonly loader: readonly string[];
-  /** Its command line, if it has one here. */
+  /** Its CLI, if one is available. */
   readonly command?: readonly string[];
-  /** Loads that it cannot answer, with the reason. */
+  /** The loads that it does not support, with the reason. */
   readonly cannot: Partial<Readonly<Record<LoadKind, string>>>;
-  /** More than puts and gets: fail-over, growth, replaced members. */
+  /** Whether it also supports failover, growth and member replacement. */
   readonly isFull: boolean;
   start(scratch: Scratch, name: string, nodes: number): Promise<Cluster>;
 }
@@ -50,7 +50,7 @@ export interface Contender {
 export interface Cluster {
   readonly members: readonly Member[];
   leader(): Promise<Member>;
-  /** Takes this member out and starts a new one without data in its place. Resolves once that was started. */
+  /** Replaces this member with a new one without data. Resolves once the new one has been started. */
   replace(member: Member): Promise<void>;
 }
 
@@ -60,7 +60,7 @@ const RETRY_MS = 200;
 /** A member with a million keys takes a while. */
 const READY_MS = 120_000;
 
-/** One member, through all its starts. */
+/** One member, across its restarts. */
 export class Member {
   readonly name: string;
   /** For the load generators. */
@@ -134,7 +134,7 @@ export function logFile(scratch: Scratch, name: string): string {
   return join(scratch.dir, `${name}.log`);
 }
 
-/** All of them, or none. */
+/** Starts all members, or none. */
 export async function startAll(members: readonly Member[]): Promise<void> {
   for (const member of members) member.start();
   try {
@@ -145,7 +145,7 @@ export async function startAll(members: readonly Member[]): Promise<void> {
   }
 }
 
-/** Whether etcd's `/health`, which quorate has too, says that this member serves linearizable reads. */
+/** Whether `/health` (etcd's, which quorate has too) reports that this member serves linearizable reads. */
 export function isHealthy(url: string): Promise<boolean> {
   return fetch(`${url}/health`, { signal: AbortSignal.timeout(2_000) }).then(
     async (response) => {
@@ -157,11 +157,11 @@ export function isHealthy(url: string): Promise<boolean> {
 }
 
 export async function stopAll(cluster: Cluster): Promise<void> {
-  // Nothing of it is needed any more.
+  // The data is not needed any more.
   await Promise.all(cluster.members.map((member) => member.stop("SIGKILL")));
 }
 
-/** Changes of members are refused while members have not been in touch for a few seconds. */
+/** Retries a membership change, which is rejected until the members have been connected for a few seconds. */
 export async function accepted(change: () => Promise<unknown>): Promise<void> {
   for (const limit = performance.now() + CHANGE_MS; ; await delay(RETRY_MS)) {
     try {
@@ -173,7 +173,7 @@ export async function accepted(change: () => Promise<unknown>): Promise<void> {
   }
 }
 
-/** A POST with a JSON body, and its answer. */
+/** Sends a POST with a JSON body, and returns the response. */
 export async function post<T>(url: string, body: unknown): Promise<T> {
   const response = await fetch(url, {
     method: "POST",
@@ -186,8 +186,9 @@ export async function post<T>(url: string, body: unknown): Promise<T> {
 }
 
 /**
- * This process's variables, without those that would change a contender's settings. With `NODE_EXTRA_CA_CERTS`, Node.js 20 reads
- * certificates at each start, for twice as long as the rest of its start takes.
+ * This process's environment, without the variables that would change a contender's settings. With
+ * `NODE_EXTRA_CA_CERTS`, Node.js 20 reads certificates at each start, which takes twice as long as the rest of its
+ * start.
  */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
   const changes = /^(QUORATE_|ETCD_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS|VITEST)/;

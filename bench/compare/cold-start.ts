@@ -1,4 +1,4 @@
-/** What the first callers of a member meet: V8 has compiled little of its code. */
+/** Cold start: the first calls to a member, before V8 has optimized its code. */
 import type { Question } from "./comparison.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
 

@@ -1,4 +1,4 @@
-/** What every question of the comparison works with, and the samples that it adds. */
+/** The context that all benchmarks of a comparison share, and the samples that they add. */
 import type { Progress } from "../support/progress.ts";
 import type { Scratch } from "../support/scratch.ts";
 import { median, spread } from "../support/statistics.ts";
@@ -7,28 +7,28 @@ import { stopAll } from "./cluster.ts";
 
 export interface Sizes {
   readonly rounds: number;
-  /** Of one run of a load. */
+  /** The duration of one load run. */
   readonly seconds: number;
   readonly warmup: number;
-  /** Growth. */
+  /** The store sizes of the growth benchmark. */
   readonly keys: readonly number[];
-  /** Members. */
+  /** The cluster sizes. */
   readonly nodes: readonly number[];
   readonly watchers: readonly [one: number, many: number];
   readonly leases: number;
-  /** Before memory is measured. */
+  /** The idle time before memory is measured. */
   readonly idleSeconds: number;
 }
 
 export interface Sample {
   readonly question: string;
-  /** What of it, such as "100 clients". */
+  /** The case, such as "100 clients". */
   readonly of: string;
   readonly contender: string;
   readonly figures: Readonly<Record<string, number>>;
 }
 
-/** A figure in the table. */
+/** A metric in the table. */
 export interface Column {
   readonly figure: string;
   readonly title: string;
@@ -48,9 +48,9 @@ export class Comparison {
   readonly contenders: readonly Contender[];
   readonly sizes: Sizes;
   readonly samples: Sample[] = [];
-  /** Worth knowing beside the figures: what was left out, what was the bottleneck. */
+  /** Remarks on the results: what was left out, and what was the bottleneck. */
   readonly notes = new Set<string>();
-  /** What went wrong: the comparison goes on without it, and fails in the end. */
+  /** Failed parts. The comparison continues without them, and fails at the end. */
   readonly failures: string[] = [];
   progress: Progress | undefined;
 
@@ -60,7 +60,7 @@ export class Comparison {
     this.sizes = sizes;
   }
 
-  /** Contenders with clusters of their own, begun empty, for as long as `use` takes. Only one has load at a time. */
+  /** Runs `use` with a new, empty cluster for each contender. Only one is under load at a time. */
   async withClusters(
     contenders: readonly Contender[],
     nodes: number,
@@ -84,7 +84,7 @@ export class Comparison {
     this.samples.push({ question, of, contender, figures });
   }
 
-  /** Runs this part; whether it went well. */
+  /** Runs this part, and returns whether it succeeded. */
   async attempt(what: string, part: () => Promise<unknown>): Promise<boolean> {
     try {
       await part();
@@ -130,7 +130,7 @@ export function summary(
   return { median: median(numbers), spread: spread(numbers), rounds: numbers.length };
 }
 
-/** quorate's figure through another contender's, round by round: the machine was the same for both. */
+/** quorate's result divided by another contender's, per round, so that both saw the same machine state. */
 export function ratios(
   samples: readonly Sample[],
   { question, of, figure, base }: { question: string; of: string; figure: string; base: string },
@@ -140,6 +140,6 @@ export function ratios(
       .filter((each) => each.question === question && each.of === of && each.contender === contender)
       .map(({ figures }) => figures[figure]!),
   );
-  // A contender that was ended has fewer rounds.
+  // A contender that was stopped has fewer rounds.
   return ours!.slice(0, theirs!.length).map((value, round) => value / theirs![round]!);
 }

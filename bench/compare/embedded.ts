@@ -1,4 +1,4 @@
-/** Gets within a process, asked of bench/embedded.ts: only quorate can be embedded. */
+/** In-process gets, measured by bench/embedded.ts. Only quorate can be embedded. */
 import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";

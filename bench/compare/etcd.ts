@@ -1,4 +1,7 @@
-/** etcd as a contender: `ETCD_BIN` or the one in PATH, with its defaults but for the quota. Its load generator is built with Go. */
+/**
+ * etcd as a contender: `ETCD_BIN` or the one in PATH, with default settings except the quota. Its load generator is
+ * built with Go.
+ */
 import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { delimiter, join } from "node:path";
@@ -8,11 +11,11 @@ import type { Scratch } from "../support/scratch.ts";
 import { accepted, type Cluster, type Contender, isHealthy, logFile, Member, post, startAll } from "./cluster.ts";
 
 const LOADER_SOURCE = fileURLToPath(new URL("../load/etcd", import.meta.url));
-/** Where Go's own installer puts it: often in nobody's PATH. */
+/** Where Go's installer puts it. It is often not in the PATH. */
 const GO_DIR = "/usr/local/go/bin";
 const QUOTA_BYTES = 8 * 2 ** 30;
 
-/** Throws, saying what is missing. */
+/** Throws an error that names what is missing. */
 export function etcd(scratch: Scratch): Contender {
   const binary = process.env.ETCD_BIN ?? "etcd";
   const path = binary.includes("/") ? binary : outputOf("which", [binary]).trim();
@@ -38,7 +41,7 @@ function outputOf(binary: string, args: readonly string[]): string {
   }
 }
 
-/** Go keeps what it compiled, so only the first time takes long. */
+/** Go caches its build, so only the first one is slow. */
 function buildLoader(scratch: Scratch): string {
   const loader = join(scratch.dir, "etcd-load");
   const path = [process.env.PATH, ...(existsSync(GO_DIR) ? [GO_DIR] : [])].join(delimiter);

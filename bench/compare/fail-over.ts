@@ -1,4 +1,6 @@
-/** The leader is killed: how long until a put that began after it is acknowledged. Puts go through every member. */
+/**
+ * Failover time: from killing the leader until a put started after that is acknowledged. Puts go through every member.
+ */
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { stop } from "../support/scratch.ts";
@@ -12,7 +14,7 @@ export const ELECTION_TIMEOUT_MS = 1_000;
 const ROUND_SECONDS = 5;
 const START_SECONDS = 5;
 const LIMIT_MS = 60_000;
-/** Of a full cluster, before its leader is killed again. */
+/** The pause with a complete cluster before the leader is killed again. */
 const REST_MS = 1_000;
 
 export const failOver: Question = {

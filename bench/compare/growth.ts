@@ -1,6 +1,6 @@
 /**
- * What more keys cost: throughput of puts over them, memory, restart, and the time in which a new member catches up. Each
- * size has a cluster of its own, so that rounds alternate between sizes as they do between contenders.
+ * How the number of keys affects put throughput, memory, restart time, and a new member's catch-up time. Each size has
+ * its own cluster, so that rounds alternate between sizes as they do between contenders.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { residentMb } from "../../test/support/process-stats.ts";
@@ -12,7 +12,7 @@ import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
 
 const CLIENTS = 100;
 const FILL_CLIENTS = 500;
-/** For the estimate alone. */
+/** Only for the time estimate. */
 const FILL_PER_SECOND = 5_000;
 const RESTARTS_SECONDS = 15;
 
@@ -56,7 +56,7 @@ export const growth: Question = {
           );
         }
       }
-      // All rest together.
+      // All clusters idle at the same time.
       await delay(sizes.idleSeconds * 1_000);
       for (const { contender, cluster, keys } of grown) {
         const restedMbPerNode = median(cluster.members.map(({ pid }) => residentMb(pid)));
@@ -73,7 +73,7 @@ export const growth: Question = {
           });
         }
       }
-      // All at rest, one after the other: a restart is measured on a machine that does nothing else.
+      // One at a time, with the others idle, so that nothing disturbs the restart.
       for (const { contender, cluster, keys } of grown) {
         const leader = await cluster.leader();
         const [member, another] = cluster.members.filter((each) => each !== leader);

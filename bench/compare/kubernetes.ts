@@ -1,11 +1,11 @@
-/** What Kubernetes' API server asks of its store (test/compat/etcd-clients/go/crowd), and the processor time that this costs all members. */
+/** The load of Kubernetes' API server (test/compat/etcd-clients/go/crowd), and its CPU time on all members. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { buildGo } from "../../test/support/etcd-programs.ts";
 import { cpuSeconds } from "../../test/support/process-stats.ts";
 import type { Question } from "./comparison.ts";
 
-/** The last one counts for `SERVING`: by then, V8 has compiled what it compiles. */
+/** The last run counts for `SERVING`: by then, V8 has warmed up. */
 const TURNS = 4;
 const TURN_SECONDS = 5;
 const YOUNG = "members that have just started";

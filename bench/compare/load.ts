@@ -1,4 +1,7 @@
-/** One run of a load generator: its flags, its line of figures. The generators are ../load/quorate.ts and ../load/etcd. */
+/**
+ * One run of a load generator: its flags and its line of results. The generators are ../load/quorate.ts and
+ * ../load/etcd.
+ */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";
 import type { Scratch } from "../support/scratch.ts";
@@ -11,9 +14,11 @@ export interface Load {
   readonly keys?: number;
   readonly watchers?: number;
   readonly leases?: number;
-  /** Each client begins a call at most this often. Default: as soon as it has the answer to the last one. */
+  /**
+   * The minimum interval between a client's calls. Default: the next call starts as soon as the last has its response.
+   */
   readonly everyMs?: number;
-  /** Seconds that count. Not for `fill`. */
+  /** The measured duration. Not for `fill`. */
   readonly seconds?: number;
   readonly warmup?: number;
 }
@@ -27,18 +32,18 @@ export interface Figures {
   readonly p999Ms: number;
   readonly maxMs: number;
   readonly errors: number;
-  /** Processor time of the generator: as a share of all cores, and in microseconds for each operation. */
+  /** The generator's CPU time: as a share of all cores, and in microseconds per operation. */
   readonly cpuShare: number;
   readonly cpuUsPerOp: number;
-  /** Processor time of all members together for each operation. */
+  /** The CPU time of all members together, per operation. */
   readonly membersCpuUsPerOp: number;
-  /** Bytes that each member has written to its disk for each byte of the values. Only for loads that all are puts. */
+  /** Write amplification: bytes that each member wrote to its disk per byte of values. Only for put-only loads. */
   readonly writtenPerByte?: number;
-  /** Threads of the generator that run JavaScript; absent: as many as there are cores. */
+  /** The generator's JavaScript threads. Absent: one per core. */
   readonly threads?: number;
 }
 
-/** Beside what a run is to take: connections, keys to be filled first, watchers and leases to be opened. */
+/** Extra time for setup: connecting, filling keys, and opening watchers and leases. */
 const SLACK_SECONDS = 240;
 const SATURATED = 0.9;
 
@@ -75,7 +80,7 @@ export async function runLoad(scratch: Scratch, contender: Contender, cluster: C
   }
 }
 
-/** Whether it was rather the generator that was measured. */
+/** Whether the generator was the bottleneck. */
 export function isSaturated({ cpuShare, threads }: Figures): boolean {
   const cores = availableParallelism();
   return cpuShare * cores > SATURATED * Math.min(cores, threads ?? cores);

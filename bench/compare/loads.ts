@@ -1,4 +1,4 @@
-/** Questions that a load generator answers: throughput and latency of one kind of call. */
+/** The benchmarks that use a load generator: throughput and latency of one kind of call. */
 import { residentMb } from "../../test/support/process-stats.ts";
 import { median, shown } from "../support/statistics.ts";
 import { type Contender, stopAll } from "./cluster.ts";
@@ -19,10 +19,10 @@ export const LOAD_COLUMNS: readonly Column[] = [
   { figure: "errors", title: "errors" },
 ];
 const START_SECONDS = 5;
-/** Of a generator's own start. */
+/** The generator's startup time. */
 const LOADER_SECONDS = 1;
 const KEYS = 10_000;
-/** On a busy machine a tenth of a second may pass without an answer from anybody. */
+/** On a busy machine, a tenth of a second may pass without any response. */
 const SILENCE_SECONDS = 1;
 
 interface Case {
@@ -36,7 +36,7 @@ interface LoadQuestion {
   readonly cases: readonly Case[];
   /** Run once on each cluster before the rounds. */
   readonly fill?: "fill" | "fill-directories";
-  /** Who is asked. Default: every contender. */
+  /** The contenders that take part. Default: all. */
   readonly among?: (comparison: Comparison) => readonly Contender[];
 }
 
@@ -45,7 +45,7 @@ const at = (clients: number, load: Omit<Load, "clients">): Case => ({
   load: () => ({ ...load, clients }),
 });
 
-/** etcd and quorate under etcd's own Go client, so that only the members differ. */
+/** etcd and quorate, both driven by etcd's Go client, so that only the servers differ. */
 function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
   const loader = contenders.find(({ name }) => name === "etcd")?.loader;
   if (loader !== undefined) return contenders.filter(({ isFull }) => isFull).map((each) => ({ ...each, loader }));
@@ -53,7 +53,7 @@ function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
   return [];
 }
 
-/** A case of it. */
+/** A case of the watch benchmark. */
 export const LAST_WATCHER = "put until the last watcher knows";
 const named = (of: string, load: (sizes: Sizes) => Load): Case => ({ of, load });
 
@@ -160,7 +160,7 @@ export const loadQuestions: readonly Question[] = LOADS.map(({ name, title, case
           `${contender.name}: a cluster of ${cluster.members.length} for ${title}`,
         );
       }
-      // A B C A B C: what the machine does meanwhile, it does to all.
+      // Interleave the contenders (A B C A B C), so that machine noise affects all of them.
       for (const { of, load } of cases) {
         for (let round = 1; round <= sizes.rounds; round++) {
           for (const one of standing) {
@@ -173,7 +173,7 @@ export const loadQuestions: readonly Question[] = LOADS.map(({ name, title, case
             if ((await comparison.attempt(who, part)) && !silent) continue;
             standing.delete(one);
             if (!silent) continue;
-            // Whatever it does instead of answering, it would do on the others' time.
+            // Stop it, or it would take CPU time from the others.
             comparison.notes.add(`${who}: answered nothing in round ${round}, and was ended`);
             await stopAll(one.cluster);
           }
@@ -206,10 +206,7 @@ function canAll(comparison: Comparison, contender: Contender, title: string, cas
   return true;
 }
 
-/**
- * The same load once, uncounted: code that was never run is not compiled yet, and what is measured is a server that has been up
- * for a while.
- */
+/** Runs the load once without measuring, so that the JIT has compiled the code as in a long-running server. */
 export async function warmUp(
   { scratch, sizes }: Comparison,
   { contender, cluster }: Running,

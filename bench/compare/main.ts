@@ -1,12 +1,13 @@
 /**
- * `npm run bench:compare`: quorate and etcd, three nodes each, on this machine and disk, in interleaved rounds:
- * medians, ratios, budgets. Only ratios within one run count, for a machine's speed drifts.
+ * `npm run bench:compare`: benchmarks quorate and etcd, three nodes each, on this machine and disk, in interleaved
+ * rounds. Prints medians, ratios and budgets. Only ratios within one run are meaningful, because a machine's speed
+ * drifts.
  *
- * --only put,get    these questions alone (`--list` names them)
- * --rounds, --seconds    of each case; of one round's load
- * --contenders quorate,etcd    leave one out, or ask for quorate-tls, which speaks TLS on every port, or for pipe-keys
+ * --only put,get    only these benchmarks (`--list` names them)
+ * --rounds, --seconds    rounds per case; duration of one round's load
+ * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port) or pipe-keys
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
- * --json FILE, --charts DIR    the same figures for machines, and as SVG
+ * --json FILE, --charts DIR    the same results as JSON, and as SVG
  */
 import { writeFileSync } from "node:fs";
 import { flags } from "../../scripts/arguments.ts";
@@ -132,7 +133,7 @@ function chosen(only: string | undefined): readonly Question[] {
   });
 }
 
-/** Who cannot run here is named, and the others go on. */
+/** A contender that cannot run here is reported, and the others continue. */
 function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
   const all: Readonly<Record<string, () => Contender>> = {
     quorate: () => QUORATE,
@@ -141,7 +142,7 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
     pipe: () => PIPE,
     "pipe-keys": () => PIPE_WITH_KEYS,
   };
-  // Left out, it would be missed only in the table's end: it is an error.
+  // A missing baseline is an error, because it would be noticed only in the final table.
   const before = values.baseline === undefined ? [] : [baseline(values.baseline)];
   const chosen = values.contenders.split(",").flatMap((name) => {
     const make = all[name];

@@ -1,4 +1,4 @@
-/** Memory of a node after exactly so many puts of distinct keys and a rest, on a cluster that did nothing else. */
+/** A node's memory after a fixed number of puts of distinct keys and an idle period, on a new cluster. */
 import { setTimeout as delay } from "node:timers/promises";
 import { residentMb } from "../../test/support/process-stats.ts";
 import { median, shown } from "../support/statistics.ts";
@@ -17,14 +17,14 @@ export const memory: Question = {
   seconds: ({ sizes, contenders }) => sizes.rounds * (sizes.idleSeconds + contenders.length * FILL_SECONDS),
   ask: async (comparison) => {
     const { sizes, scratch, progress } = comparison;
-    // A pipe keeps nothing to speak of.
+    // The raw pipe stores almost nothing.
     const stores = comparison.contenders.filter(({ cannot }) => cannot.get === undefined);
     for (let round = 1; round <= sizes.rounds; round++) {
       await comparison.withClusters(stores, 3, async (running) => {
         for (const { contender, cluster } of running) {
           await runLoad(scratch, contender, cluster, { kind: "fill", clients: CLIENTS, keys: PUTS });
         }
-        // All rest together.
+        // All clusters idle at the same time.
         await delay(sizes.idleSeconds * 1_000);
         const said: string[] = [];
         for (const { contender, cluster } of running) {

@@ -1,4 +1,4 @@
-/** What more members cost: each node and each put. */
+/** How the cluster size affects the cost per node and per put. */
 
 import { stopAll } from "./cluster.ts";
 import type { Question, Running } from "./comparison.ts";

@@ -1,4 +1,4 @@
-/** quorate as a contender: the build, its members as `quorate cluster` starts them, with its defaults but for the quota. */
+/** quorate as a contender: the build, started as `quorate cluster` does, with default settings except the quota. */
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -26,7 +26,7 @@ const mainOf = (root: string): string => join(root, "dist/cli/main.js");
 
 export const QUORATE: Contender = contenderAt("quorate", ROOT);
 
-/** The same with TLS on every port, and certificates that both sides show. */
+/** The same with mutual TLS on every port. */
 export function encrypted(scratch: Scratch): Contender {
   const certs = join(scratch.dir, "certs");
   return {
@@ -61,7 +61,7 @@ function contenderAt(name: string, root: string): Contender {
 interface StartOptions {
   /** The checkout whose build runs. Default: this one. */
   readonly root?: string;
-  /** What `quorate certs init` wrote: members then speak TLS. */
+  /** The directory that `quorate certs init` wrote. Enables TLS. */
   readonly certs?: string | undefined;
 }
 

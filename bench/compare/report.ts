@@ -1,13 +1,13 @@
-/** The tables that a comparison ends with. */
+/** The result tables of a comparison. */
 import Table from "cli-table3";
 import { medianInterval, shown } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Comparison, type Question, ratios, summary } from "./comparison.ts";
 import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
 
-/** What quorate is held against, where it takes part. */
+/** The contenders that quorate is compared with, if they take part. */
 const BASES = ["etcd", "baseline", PIPE.name, PIPE_WITH_KEYS.name];
-/** Beyond it two medians of so few rounds say little. */
+/** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 
 export function report(comparison: Comparison, questions: readonly Question[], budgets: readonly Verdict[]): string {

@@ -1,4 +1,4 @@
-/** What it takes to start a member, and to run a command. */
+/** The startup cost of a member and of a CLI command. */
 import { spawnSync } from "node:child_process";
 import { childrenSeconds, threadsSeconds } from "../../test/support/process-stats.ts";
 import { cleanEnvironment, type Member } from "./cluster.ts";
@@ -6,7 +6,7 @@ import type { Question } from "./comparison.ts";
 
 const START_SECONDS = 2;
 const STARTS = 5;
-/** Linux counts the time of ended processes in hundredths of a second. */
+/** Linux counts the CPU time of exited processes in hundredths of a second. */
 const COMMANDS = 3;
 const NEW_MEMBER = "a member without data";
 const RESTART = "a member, again";

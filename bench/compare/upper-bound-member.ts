@@ -1,10 +1,11 @@
 /**
- * One of three members of a raw pipe: what remains of a replicated put without Raft, revisions, checks or recovery. The first
- * takes frames of puts, writes each burst to LevelDB in one synchronous batch while the others do, and answers once two of the
- * three have it. So it is a sketch of the machine's limit, not a store: it loses data when the first member dies.
+ * One of three members of a raw pipe: a replicated put without Raft, revisions, checks or recovery. The first member
+ * receives frames of puts, writes each burst to LevelDB in one synchronous batch in parallel with the others, and
+ * responds once two of the three have it. This is an upper bound for the machine, not a store: it loses data when the
+ * first member dies.
  *
- * With `--keeps-keys`, each member also does the least that a store must do with a put: it reads the put, adds the key to an ordered
- * index, and copies the bytes to a second database, so that the log could be dropped.
+ * With `--keeps-keys`, each member also does the minimum that a store must do with a put: it parses the put, adds the
+ * key to an ordered index, and copies the bytes to a second database, so that the log could be compacted.
  */
 import { parseArgs } from "node:util";
 import { Level } from "level";

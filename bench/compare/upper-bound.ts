@@ -1,4 +1,7 @@
-/** A raw pipe as a contender: not a store, but what this machine could do at most with the same parts (upper-bound-member.ts). */
+/**
+ * The upper bound as a contender: a raw pipe that shows the most this machine could do with the same parts
+ * (upper-bound-member.ts).
+ */
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
@@ -25,7 +28,7 @@ const pipe = (title: string, note: string, flags: readonly string[]): Contender 
     const members = ports.map(
       (port, i) =>
         new Member(scratch, `p${i + 1}`, {
-          // All clients speak to the one that leads.
+          // All clients connect to the leader.
           endpoint: `127.0.0.1:${base}`,
           isReady: () => answers(port),
           logFile: logFile(scratch, `${name}-p${i + 1}`),
@@ -55,7 +58,7 @@ export const PIPE_WITH_KEYS: Contender = pipe(
   ["--keeps-keys"],
 );
 
-/** A server of sockets says to a plain request that it wants an upgrade: it listens. */
+/** A WebSocket server responds to a plain request with "upgrade required", which shows that it listens. */
 function answers(port: number): Promise<boolean> {
   return fetch(`http://127.0.0.1:${port}`).then(
     async (response) => {

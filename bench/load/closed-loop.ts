@@ -1,6 +1,6 @@
 /**
- * The load generators' common part: as many loops as there are clients, each with one operation under way, and one line of
- * figures at the end. quorate.ts and upper-bound.ts say how their store is spoken to; etcd-load does the same in Go.
+ * The closed-loop load generator: one loop per client, each with one operation in flight, and one line of results at
+ * the end. quorate.ts and upper-bound.ts supply the store. etcd-load does the same in Go.
  */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";
@@ -16,11 +16,11 @@ export interface Store {
   put(key: string, value: Uint8Array): Promise<unknown>;
   get(key: string, serializable: boolean): Promise<unknown>;
   range(start: string, end: string): Promise<unknown>;
-  /** Writes if the key is at this revision (0: absent). The revision that it has then. */
+  /** Writes if the key is at this revision (0: absent). Returns its revision afterwards. */
   putIf(key: string, revision: number, value: Uint8Array): Promise<number>;
   grant?(ttl: number): Promise<bigint>;
   keepAlive?(lease: bigint): Promise<unknown>;
-  /** Resolves once it watches. */
+  /** Resolves once the watch is created. */
   watch?(key: string, onPut: () => void): Promise<unknown>;
   close(): Promise<void>;
 }
@@ -28,7 +28,7 @@ export interface Store {
 /** A few sockets shared by all loops, as in one process of an application; each belongs to one member. */
 const CONNECTIONS = 3;
 const LEASE_TTL_SECONDS = 120;
-/** Requests that prepare a run, under way at once. */
+/** The setup requests in flight at once. */
 const PREPARING = 200;
 const ERROR_PAUSE_MS = 10;
 const FILL_ERRORS_MAX = 10_000;
@@ -48,7 +48,7 @@ const { values } = parseArgs({
     watchers: { type: "string", default: "1000" },
     leases: { type: "string", default: "10000" },
     "every-ms": { type: "string", default: "0" },
-    /** What `quorate certs init` wrote; members then speak TLS. */
+    /** The directory that `quorate certs init` wrote. Enables TLS. */
     certs: { type: "string" },
   },
 });
@@ -62,10 +62,10 @@ let stopped = false;
 let measuring = false;
 let errors = 0;
 const latencies: number[] = [];
-/** Of this run alone: keys of earlier runs are others. */
+/** The next key number. It starts from the time, so that runs use different keys. */
 let fresh = Date.now() * 100;
 
-/** What a client that knows the leader sends to it: such a client is given all endpoints, its own first. */
+/** The loads that a leader-aware client sends to the leader. Such a client gets all endpoints, its own first. */
 const FOR_LEADER: ReadonlySet<LoadKind> = new Set<LoadKind>([
   "put",
   "overwrite",
@@ -86,7 +86,7 @@ export async function generateLoad(
     const own = i % endpoints.length;
     return FOR_LEADER.has(kind) ? [...endpoints.slice(own), ...endpoints.slice(0, own)] : [endpoints[own]!];
   };
-  // One loop has one connection, but fail-over wants to reach every member.
+  // Each loop uses one connection, but the failover load must reach every member.
   const wanted = kind === "fail-over" ? endpoints.length : Math.min(Number(values.connections), clients);
   const stores = await Promise.all(Array.from({ length: wanted }, (_, i) => connect(from(i), values.certs)));
   const of = (i: number): Store => stores[i % stores.length]!;
@@ -100,7 +100,7 @@ export async function generateLoad(
 
 type Operation = () => Promise<unknown>;
 
-/** What each loop does. */
+/** Prepares the operation of each loop. */
 async function prepare(of: (i: number) => Store): Promise<(i: number) => Operation> {
   switch (kind) {
     case "put":
@@ -126,7 +126,7 @@ async function prepare(of: (i: number) => Store): Promise<(i: number) => Operati
           try {
             revision = await store.putIf(key, revision, value());
           } catch (error) {
-            // What the key's revision is now, nobody knows.
+            // The key's revision is now unknown.
             [key, revision] = [keyOf(fresh++), 0];
             throw error;
           }
@@ -155,7 +155,7 @@ function each(of: (i: number) => Store, call: Call): (i: number) => Operation {
   };
 }
 
-/** A value that no other put has: in one buffer a loop, for a client copies what it is given. */
+/** Produces unique values. One buffer per loop is enough, because the client copies its input. */
 function newValues(i: number): () => Uint8Array {
   const random = generator(Date.now() + i * 104_729);
   const value = Buffer.alloc(valueBytes);
@@ -170,7 +170,7 @@ function newValues(i: number): () => Uint8Array {
   };
 }
 
-/** All watch one key; an operation is over once the last of them knows. Only one writer makes sense. */
+/** All watchers watch one key. An operation completes when the last has the event. Only one writer makes sense. */
 async function watchOne(of: (i: number) => Store): Promise<(i: number) => Operation> {
   const key = keyOf(fresh++);
   const count = Number(values.watchers);
@@ -199,7 +199,7 @@ async function watchMany(of: (i: number) => Store): Promise<(i: number) => Opera
   const first = fresh;
   fresh += count;
   const waiting: ((() => void) | undefined)[] = [];
-  // The watcher's connection is another than the writer's, so that an event crosses members.
+  // The watcher uses another connection than the writer, so that the event crosses members.
   await many(count, (i) => of(i + 1).watch!(keyOf(first + i), () => waiting[i]?.()));
   return (i) => {
     const [store, value, random] = [of(i), newValues(i), generator(Date.now() + i)];
@@ -252,7 +252,7 @@ async function loop(operationOf: (i: number) => Operation): Promise<Figures> {
   await delay(Number(values.seconds) * 1_000);
   stopped = true;
   const figures = window.end();
-  // An operation that never ends, such as one whose watcher was lost, shall not hold the figures back.
+  // A stuck operation, such as one whose watcher was lost, must not delay the results.
   await Promise.race([Promise.all(loops), delay(5_000, undefined, { ref: false })]);
   return figures;
 }
@@ -275,7 +275,7 @@ async function fill(of: (i: number) => Store): Promise<Figures> {
   return window.end();
 }
 
-/** What is to be filled is filled in the end, or the run fails. */
+/** A fill must eventually write every key, or the run fails. */
 function succeeds(call: Promise<unknown>): Promise<boolean> {
   return call.then(
     () => true,
@@ -287,7 +287,7 @@ function succeeds(call: Promise<unknown>): Promise<boolean> {
   );
 }
 
-/** The measured time, and the processor time used in it. */
+/** The measurement window, and the CPU time used in it. */
 class Window {
   readonly #pids = values.pids === "" ? [] : values.pids.split(",").map(Number);
   readonly #members = this.#membersCpu();
@@ -331,7 +331,10 @@ class Window {
   }
 }
 
-/** Puts through every member in turn. Each line on the input is a question: how long until a put, begun now, is acknowledged? */
+/**
+ * Puts through every member in turn. For each line on stdin, prints the time until a put started after it is
+ * acknowledged.
+ */
 async function failOver(of: (i: number) => Store): Promise<void> {
   let requestedAt: number | undefined;
   const lines = createInterface({ input: process.stdin });

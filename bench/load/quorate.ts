@@ -1,4 +1,4 @@
-/** The load of `bench/load/etcd` for quorate, through the client that is shipped: the build, run as users run it. */
+/** quorate's counterpart of `bench/load/etcd`. It uses the built client, as users do. */
 import type { LeaseId } from "../../src/base/ids.ts";
 import { clientTls } from "../../test/support/certificate-paths.ts";
 import { generateLoad } from "./closed-loop.ts";

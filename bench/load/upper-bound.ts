@@ -1,4 +1,7 @@
-/** The load of `bench/load/etcd` for the raw pipe (bench/compare/upper-bound-member.ts): puts alone, all that wait for a turn in one frame. */
+/**
+ * The load generator for the raw pipe (bench/compare/upper-bound-member.ts). It sends only puts, one frame per event
+ * loop iteration.
+ */
 import { pack, unpack } from "msgpackr";
 import WebSocket, { type RawData } from "ws";
 import { generateLoad } from "./closed-loop.ts";

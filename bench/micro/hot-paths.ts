@@ -1,4 +1,7 @@
-/** The hot paths of a put and of a read, each alone and in one process: what `npm run bench` and `bench:guard` measure. */
+/**
+ * Microbenchmarks: the hot paths of a put and a read, each in isolation. `npm run bench` and `bench:guard` measure
+ * them.
+ */
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
@@ -40,10 +43,10 @@ const envelopeOf = (command: PutRequest): Envelope => ({
   command,
 });
 
-/** Records in memory: what is measured is the machine, not LevelDB. */
+/** In-memory records, so that the state machine is measured and not LevelDB. */
 function memoryState(): StateStore {
   const records = new Map<string, Uint8Array>();
-  // By numbers, as the state backend does: a name for each would be dearer than what is measured.
+  // Keyed by number, as in the state backend: string keys would cost more than the measured code.
   const revisions = new Map<number, RevisionRecord>();
   const slotOf = (main: number, sub: number): number => main * 256 + sub;
   const name = (key: Uint8Array): string => String.fromCharCode(...key);
@@ -87,7 +90,7 @@ function range(machine: StateMachine, request: RangeRequest): void {
   read.close();
 }
 
-/** Three cores joined by arrays, whose disks are done at once: what one put costs in consensus alone. */
+/** Three Raft cores connected by arrays, with instant disks. Measures the consensus cost of a put. */
 function group(): (batch: number) => void {
   const ids = [1n, 2n, 3n].map(memberId);
   const conf = { voters: ids, votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };

@@ -1,8 +1,8 @@
-/** The guard of the hot paths can fail. */
+/** The performance regression check can fail. */
 import { expect, test } from "vitest";
 import { type Cost, exceeded } from "./judge.ts";
 
-test("the guard tells what is clearly slower, allocates clearly more or is unknown, and nothing else", () => {
+test("reports only paths that are clearly slower, allocate clearly more, or have no limit", () => {
   const limits = { path: { bytes: 1_000, ratio: 1 } };
   const judged = (bytes: number, ratio: number, name = "path"): string[] =>
     exceeded({ [name]: { bytes, ratio } satisfies Cost }, limits);

@@ -1,7 +1,7 @@
-/** When a cost counts as clearly more. */
+/** The thresholds for a performance regression. */
 
 export interface Cost {
-  /** Allocated for each call. */
+  /** Bytes allocated per call. */
   readonly bytes: number;
   /** Time of a call, as a multiple of the reference's. */
   readonly ratio: number;
@@ -9,13 +9,13 @@ export interface Cost {
 export type Costs = Record<string, Cost>;
 export type Limits = Readonly<Costs>;
 
-/** The same code allocates the same, but from one version of Node to the next. */
+/** Allocations are deterministic, except across Node.js versions. */
 const BYTES_FACTOR = 1.3;
 const BYTES_SLACK = 64;
 /** The reference and a path do not slow down alike on every machine. */
 const RATIO_FACTOR = 2.5;
 
-/** One line for each path that costs more than it may, or of which nothing is known. */
+/** Returns one line for each path that exceeds its limit or has none. */
 export function exceeded(costs: Readonly<Costs>, limits: Limits): string[] {
   return Object.entries(costs).flatMap(([name, { bytes, ratio }]) => {
     const limit = limits[name];

@@ -1,7 +1,7 @@
 /**
- * `npm run bench:guard`: whether a hot path got clearly slower or allocates clearly more than bench/micro/limits.json says. Part of
- * `npm run test:all`, on any machine and beside any load, so no absolute time counts (see bench/micro/measure.ts). `-- --record` writes the
- * limits anew, after a change that was meant.
+ * The performance regression check (`npm run bench:guard`): fails if a hot path is clearly slower or allocates clearly
+ * more than bench/micro/limits.json says. It is part of `npm run test:all`, on any machine and under any load, so it
+ * uses no absolute times (see bench/micro/measure.ts). `-- --record` rewrites the limits after an intended change.
  */
 import { spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -15,10 +15,13 @@ import { type Costs, exceeded, type Limits } from "./judge.ts";
 import { allocated, timed } from "./measure.ts";
 
 const LIMITS = new URL("./limits.json", import.meta.url);
-/** Now and then a process compiles a path less well, so a path is too slow only if it is so in each of three. */
+/** The JIT sometimes optimizes a path less well, so a path fails only if it is too slow in all three processes. */
 const ATTEMPTS = 3;
 
-/** What a measuring process measures, and Node's flags for it: bytes can be counted between two collections, so these are rare. */
+/**
+ * Each measurement with its Node.js flags. Bytes can be counted only between garbage collections, so these are made
+ * rare.
+ */
 const MEASURES = {
   bytes: { measure: allocated, flags: ["--no-opt", "--no-maglev", "--max-semi-space-size=64"] },
   ratio: { measure: timed, flags: ["--max-semi-space-size=64"] },

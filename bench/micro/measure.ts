@@ -1,4 +1,4 @@
-/** What a call allocates and how long it takes, in figures that are the same beside any load. */
+/** Measures a call's allocations and duration, in metrics that do not depend on the machine's load. */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Bench, type BenchOptions, type Statistics } from "tinybench";
@@ -18,9 +18,9 @@ setFlagsFromString("--expose-gc");
 const gc = runInNewContext("gc") as () => void;
 
 /**
- * Bytes that a call allocates, kept or not: what the heap grew by, which is only meaningful where no collection ran in
- * between, so it is the median of many calls. The process must run without the optimizing compiler: that one leaves out other
- * allocations each time, depending on when it gets its turn.
+ * The bytes that a call allocates, retained or not. Heap growth is meaningful only if no garbage collection ran, so
+ * this is the median of many calls. The process must run without the optimizing compiler, which eliminates different
+ * allocations depending on when it runs.
  */
 export async function allocated(call: () => unknown): Promise<number> {
   for (let i = 0; i < CALLS; i++) await call();
@@ -29,10 +29,10 @@ export async function allocated(call: () => unknown): Promise<number> {
   for (let i = 0; i < CALLS; i++) {
     const idle = usedBytes();
     const before = usedBytes();
-    // An `await` of something that is no promise allocates too: only what is asynchronous is awaited.
+    // Awaiting a non-promise allocates too, so await only promises.
     const answer = call();
     if (answer instanceof Promise) await answer;
-    // Asking allocates a little too.
+    // Reading the memory usage allocates a little too.
     grew.push(usedBytes() - before - (before - idle));
   }
   return grew.sort((a, b) => a - b)[CALLS >> 1]!;
@@ -45,8 +45,9 @@ function usedBytes(): number {
 }
 
 /**
- * The time of a call as a multiple of the reference's. Both run in turn, in batches so short that most are never interrupted,
- * and the fastest batch of each counts: another load makes batches slower, never faster, and a slower machine slows both.
+ * The time of a call as a multiple of the reference's. Both run alternately, in batches so short that most are never
+ * interrupted, and the fastest batch of each counts. Other load can only slow a batch down, and a slower machine slows
+ * both.
  */
 export async function timed(call: () => unknown): Promise<number> {
   const own = await batchOf(call);
@@ -55,7 +56,7 @@ export async function timed(call: () => unknown): Promise<number> {
   for (let round = 0, without = 0; without < ROUNDS && round < ROUNDS_MAX; round++, without++) {
     const time = (await latencyOf(own, ROUND)).min / own.calls;
     const timeOther = (await latencyOf(referenceBatch, ROUND)).min / referenceBatch.calls;
-    // A little lower is no news.
+    // Ignore small improvements.
     if (time < least * 0.98 || timeOther < leastOther * 0.98) without = 0;
     least = Math.min(least, time);
     leastOther = Math.min(leastOther, timeOther);
@@ -102,7 +103,10 @@ export async function latencyOf(
 const words = Array.from({ length: 1_000 }, (_, i) => `reference/${(i * 7_919) % 1_000}`);
 const seen = new Map<string, { readonly at: number; readonly bytes: Uint8Array }>();
 
-/** What hot paths are made of: strings in a map, small objects, copied bytes. Changing it changes every ratio. */
+/**
+ * The reference workload resembles the hot paths: strings in a map, small objects, copied bytes. Changing it changes
+ * every ratio.
+ */
 function reference(): void {
   for (let i = 0; i < 100; i++) {
     const word = words[(i * 31) % words.length]!;

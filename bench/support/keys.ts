@@ -1,7 +1,7 @@
 /**
- * Keys and values of the load generators: 32 bytes, spread over the whole space, named by a number, so that what one process
- * wrote another can read. bench/load/etcd/keys.go makes the same ones. A generator shares its processor with what it
- * measures, so each is a few look-ups in a table.
+ * The load generators' keys and values. Keys have 32 bytes, are spread over the keyspace, and derive from a number, so
+ * that one process can read what another wrote. bench/load/etcd/keys.go generates the same ones. A generator shares the
+ * CPU with the servers, so each key costs only a few table lookups.
  */
 
 const HEX4: readonly string[] = Array.from({ length: 65_536 }, (_, i) => i.toString(16).padStart(4, "0"));
@@ -31,18 +31,18 @@ export function keyOf(i: number): string {
   return `${prefix(i)}key/${digits(i)}`;
 }
 
-/** A hundred neighbours share all but their numbers. */
+/** A hundred consecutive numbers share a directory prefix. */
 export function directoryKeyOf(i: number): string {
   return `${prefix(Math.floor(i / DIRECTORY_KEYS))}dir/${digits(i)}`;
 }
 
-/** Those that share a directory with this key: its first possible key, and what follows its last. */
+/** The range of the keys in this key's directory. */
 export function directoryOf(i: number): readonly [start: string, end: string] {
   const directory = `${prefix(Math.floor(i / DIRECTORY_KEYS))}dir`;
   return [`${directory}/`, `${directory}0`];
 }
 
-/** From 0 up to `below`, which is at most 2^32; costs next to nothing (xorshift32). */
+/** A cheap PRNG (xorshift32). Returns numbers from 0 up to `below`, which is at most 2^32. */
 export function generator(seed: number): (below: number) => number {
   let state = mix(seed) || 1;
   return (below) => {

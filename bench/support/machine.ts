@@ -1,4 +1,4 @@
-/** What figures were taken on: without it they mean nothing. */
+/** Describes the machine. Results mean nothing without it. */
 import { cpus, totalmem } from "node:os";
 
 export function machineLine(): string {

@@ -1,4 +1,4 @@
-/** How far an unattended benchmark is: a line a step on stderr, a bar below it on a terminal, and what is left. */
+/** A benchmark's progress: one line per step on stderr, a bar on a terminal, and the remaining time. */
 import { barText } from "../../src/cli/progress.ts";
 
 export class Progress {
@@ -11,7 +11,7 @@ export class Progress {
     this.#total = totalSeconds;
   }
 
-  /** A step is over. What is left is scaled by how wrong the expectation was so far. */
+  /** Completes a step. The remaining time is scaled by the error of the estimates so far. */
   done(expectedSeconds: number, what: string): void {
     this.#expected = Math.min(this.#total, this.#expected + expectedSeconds);
     const took = (performance.now() - this.#begun) / 1000;
@@ -24,7 +24,7 @@ export class Progress {
     }
   }
 
-  /** Something worth knowing that is no step. */
+  /** Prints a message that is not a step. */
   say(what: string): void {
     this.#clear();
     process.stderr.write(`       ${what}\n`);

@@ -1,6 +1,6 @@
 /**
- * What a benchmark leaves behind: nothing. Its directory lies on this disk, and it and every process started through
- * `run` go when the benchmark ends, is interrupted or fails.
+ * A benchmark's scratch directory, on the real disk. The directory and every process started through `run` are removed
+ * when the benchmark finishes, is interrupted or fails.
  */
 import { type ChildProcess, type SpawnOptions, spawn, spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync, statfsSync } from "node:fs";
@@ -8,7 +8,7 @@ import { join } from "node:path";
 
 const TMPFS = 0x01021994;
 const SIGNALS = { SIGINT: 2, SIGHUP: 1, SIGTERM: 15 } as const;
-/** A process that was told to stop and has not after this long is killed. */
+/** A process that has not exited this long after its signal is killed. */
 const STOP_MS = 20_000;
 
 export class Scratch implements AsyncDisposable {
@@ -20,7 +20,7 @@ export class Scratch implements AsyncDisposable {
   };
   readonly #onExit = (): void => this.#killAll();
 
-  /** Below this directory, for the system's temporary one may be in memory, where fsync costs nothing. */
+  /** Created in the working directory, because the system's temporary one may be in memory, where fsync is free. */
   constructor(name: string) {
     this.dir = mkdtempSync(join(process.cwd(), `quorate-data-bench-${name}-`));
     for (const signal of Object.keys(SIGNALS) as (keyof typeof SIGNALS)[]) process.on(signal, this.#onSignal);
@@ -30,7 +30,7 @@ export class Scratch implements AsyncDisposable {
     }
   }
 
-  /** Ends with this process, even where that is killed outright (where `setpriv` is installed). */
+  /** The child dies with this process, even on SIGKILL if `setpriv` is installed. */
   run(command: string, args: readonly string[], options: SpawnOptions): ChildProcess {
     const child = diesWithParent()
       ? spawn("setpriv", ["--pdeathsig", "KILL", command, ...args], options)
@@ -39,15 +39,15 @@ export class Scratch implements AsyncDisposable {
     return child;
   }
 
-  /** Ends it too. */
+  /** Makes the cleanup stop this child too. */
   adopt(child: ChildProcess): void {
     this.#children.add(child);
     child.once("exit", () => this.#children.delete(child));
-    // Who waits for it hears of it by its exit.
+    // Callers that wait for the child learn of the failure from its exit.
     child.once("error", () => this.#children.delete(child));
   }
 
-  /** Removes the data of processes that have ended. Programs built into it stay. */
+  /** Removes the data of exited processes. Built binaries stay. */
   empty(): void {
     for (const entry of readdirSync(this.dir, { withFileTypes: true })) {
       if (entry.isDirectory()) rmSync(join(this.dir, entry.name), { recursive: true, force: true, maxRetries: 5 });
@@ -63,12 +63,12 @@ export class Scratch implements AsyncDisposable {
 
   #killAll(): void {
     for (const child of this.#children) child.kill("SIGKILL");
-    // Those killed may still be writing: a second try finds what they left.
+    // Killed processes may still be writing, so retry.
     rmSync(this.dir, { recursive: true, force: true, maxRetries: 5 });
   }
 }
 
-/** Resolves once it has ended. */
+/** Resolves once the process has exited. */
 export async function stop(child: ChildProcess, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null || child.pid === undefined) return;
   const ended = new Promise((resolve) => child.once("exit", resolve));

@@ -1,6 +1,6 @@
 /** Medians and spreads. */
 
-/** Of an even number, the mean of the two in the middle. */
+/** For an even count, the mean of the two middle samples. */
 export function median(samples: readonly number[]): number {
   const sorted = Float64Array.from(samples).sort();
   const half = Math.floor(sorted.length / 2);
@@ -14,8 +14,8 @@ export function spread(samples: readonly number[]): number {
 }
 
 /**
- * The median, and between which two samples the true one lies with 95 % certainty, whatever the distribution (the sign
- * test turned round). Six samples are the fewest that say it; `undefined` for fewer.
+ * The distribution-free 95 % confidence interval of the median (the inverted sign test). Needs at least six samples,
+ * and returns `undefined` for fewer.
  */
 export function medianInterval(samples: readonly number[]): readonly [low: number, high: number] | undefined {
   const sorted = Float64Array.from(samples).sort();
@@ -29,7 +29,7 @@ export function medianInterval(samples: readonly number[]): readonly [low: numbe
   return rank === 0 ? undefined : [sorted[rank - 1]!, sorted.at(-rank)!];
 }
 
-/** With three digits that count, as a person reads it. */
+/** Formats with three significant digits. */
 export function shown(value: number): string {
   if (!Number.isFinite(value)) return "-";
   const size = Math.abs(value);

@@ -88,7 +88,7 @@ interface Axis {
   at(value: number): number;
 }
 
-/** From the power of ten, or its double or fivefold, below the lowest value to the one above the highest. */
+/** A logarithmic axis whose ends are rounded outwards to 1, 2 or 5 times a power of ten. */
 function axis(values: readonly number[], from: number, to: number): Axis {
   const positive = values.filter((value) => value > 0);
   const steps = Array.from({ length: 17 }, (_, i) => i - 4).flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));

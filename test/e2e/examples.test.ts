@@ -1,4 +1,4 @@
-/** The examples run as they stand, each as a program of its own, against a member that the test opens. */
+/** Runs each example unmodified, in its own process, against a member that the test opens. */
 import { readdirSync, readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
@@ -7,7 +7,7 @@ import { freeBlock } from "../../src/platform/node/ports.ts";
 import { type Running, start } from "../support/cli.ts";
 import { openNode } from "../support/node.ts";
 
-/** Those that end by themselves, with their output. */
+/** The examples that exit by themselves, with their output. */
 const OUTPUT: Readonly<Record<string, string>> = {
   "backup.ts": "saved revision 2\nrestored hello at revision 1000000002\n",
   "client.ts":
@@ -18,10 +18,10 @@ const OUTPUT: Readonly<Record<string, string>> = {
   "shop.ts": "all orders are done, each once\n",
   "job-queue.ts": "20 jobs done, each once; 1 left after 10 tries\n",
 };
-/** Those that run on, each with a test of its own below. */
+/** The long-running examples. Each has its own test below. */
 const STORIES = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
 
-test("every example has its output here, is short, and stands in the README", () => {
+test("every example is tested here, is short, and is listed in the README", () => {
   const names = readdirSync("examples").filter((name) => name.endsWith(".ts"));
   expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...STORIES].toSorted());
   for (const name of names) {
@@ -81,7 +81,7 @@ test("leader-election.ts", { timeout: 300_000 }, async () => {
   const b = run("leader-election.ts", env, "b");
   const candidates = async () => (await client.get("example/leader/", { prefix: true })).kvs;
   while ((await candidates()).length < 2);
-  // The leader's session is lost: the other leads, and it stands again.
+  // The leader loses its session. The other takes over, and the old leader campaigns again.
   await client.lease.revoke((await candidates()).find((kv) => kv.text() === "a")!.lease);
   await says(a, "a leads no more");
   await says(b, "b leads");

@@ -1,6 +1,6 @@
 /**
- * Advice for errors that take faults, or the course of minutes: provoked and followed on virtual time, with whole members in the
- * simulated world.
+ * The errors that need faults or minutes to occur. They are provoked, and their advice is followed, in the
+ * deterministic simulation.
  */
 import { expect } from "vitest";
 import { encodeUtf8, viewOf } from "../../src/base/bytes.ts";
@@ -21,13 +21,13 @@ import { simulatedClient } from "../support/simulated-client.ts";
 
 /** One error, and what docs/reference/errors.md says to do about it. */
 export interface Walk<At> {
-  /** In its row. */
+  /** A phrase from the error's row. */
   readonly advice: string;
   readonly provoke: (at: At) => Promise<unknown>;
   readonly follow: (at: At, error: StoreError) => Promise<unknown>;
 }
 
-/** Tries again for as long as it is refused with one of these. */
+/** Retries while the attempt fails with one of `codes`. */
 export async function until(
   codes: readonly ErrorCode[],
   attempt: () => Promise<unknown>,
@@ -47,7 +47,7 @@ export async function until(
 const ALONE = SimulatedCluster.clientUrl("alone");
 const LARGE = encodeUtf8("x".repeat(20_000));
 
-/** Three members, `n1` to `n3`, and whoever a walk starts beside them. */
+/** Three members, `n1` to `n3`, and any further members that a case starts. */
 export class Stage {
   readonly world: SimulatedWorld = new SimulatedWorld({ seed: 15 });
   readonly cluster: SimulatedCluster = new SimulatedCluster(this.world, { nodes: 3 });
@@ -84,13 +84,13 @@ export class Stage {
     return this.cluster.server(name)!.id;
   }
 
-  /** Without repetitions of what may have happened: its errors reach the caller. */
+  /** A client that does not retry unknown outcomes, so that the caller gets those errors. */
   client(...names: readonly string[]): Promise<Client> {
     const urls = (names.length === 0 ? this.cluster.names : names).map((name) => SimulatedCluster.clientUrl(name));
     return simulatedClient(this.world, `client${this.#clients++}`, urls, undefined, false);
   }
 
-  /** Parts a member from the others. Clients still reach it. */
+  /** Partitions a member from its peers. Clients still reach it. */
   cut(name: string): void {
     for (const other of this.cluster.names) {
       if (other === name) continue;
@@ -103,7 +103,7 @@ export class Stage {
     return this.cluster.server(this.leader)!.handle(request, { timeoutMs: 5_000, operation });
   }
 
-  /** A member beside the cluster. */
+  /** Opens a member outside the cluster. */
   async open(
     name: string,
     options: Partial<ServerOptions> = {},
@@ -142,7 +142,7 @@ function nth(clientId: number, sequence: number, lowestUnacknowledged: number): 
   return { clientId, sequence, lowestUnacknowledged };
 }
 
-/** The same ids again and again, as long as `isStuck()`. */
+/** Makes the random source return the same ids while `isStuck()`. */
 function stuckChance(world: ProcessWorld, isStuck: () => boolean): ProcessWorld {
   const { random } = world;
   let last = random.bytes(8);
@@ -159,7 +159,7 @@ const pair = (names: readonly string[]): ServerOptions["bootstrap"] => ({
   members: names.map((name) => ({ name, peerUrl: `ws://${name}:7401`, clientUrl: `ws://${name}:7400` })),
 });
 
-/** What a walk leaves for its second half. */
+/** State that `provoke` leaves for `follow`. */
 let isStuck = false;
 let later: Client;
 let alone: Server;
@@ -234,7 +234,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     provoke: async (at) => {
       const old = at.leader;
       at.cut(old);
-      // Asked of the member itself: the client would send again what certainly did not happen.
+      // Call the member directly, because the client would retry a rejected request.
       const call = at.cluster.server(old)!.handle(put(), { timeoutMs: 60_000 });
       call.catch(() => {});
       await at.reached(() => at.cluster.leader !== undefined && at.cluster.leader !== old);
@@ -312,7 +312,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       await channel.call(put(), { timeoutMs: 5_000 });
       return Promise.all(ends.map((end) => (end.status === "rejected" ? Promise.reject(end.reason) : end.value)));
     },
-    follow: async () => {}, // the call after the answers, above
+    follow: async () => {}, // the call after the responses, above
   },
   CLUSTER_MISMATCH: {
     advice: "Give addresses of one cluster only",
@@ -351,7 +351,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     advice: "give the secret that the others have",
     provoke: async (at) => {
       const bootstrap = pair(["one", "two"]);
-      // The one that dials is told.
+      // The member that dials gets the error.
       const [one, two] = [
         at.open("one", { bootstrap, secret: "right" }),
         at.open("two", { bootstrap, secret: "wrong" }),
@@ -375,7 +375,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     },
     follow: async (at, error) => {
       expect(error.message).toMatch(/run `quorate member replace n3.*`. If that succeeds, delete its data directory/);
-      // As the command does, which test/regression/restart.test.ts runs for a damaged log.
+      // The same steps as the command, which test/regression/restart.test.ts runs for a corrupt WAL.
       at.world.host("n3").kill("process");
       await at.cluster.replace("n3");
       await at.reached(() => at.cluster.converged);
@@ -398,7 +398,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
       await file.sync();
       await file.close();
       return at.open("alone").finally(async () => {
-        // The newer version stands for itself: it reads its own format, and the rest must be as it left it.
+        // Simulate the newer version by restoring the file. Everything else must be untouched.
         const again = await host.disk.openFile("tail", { create: false });
         await again.write(0, bytes);
         await again.close();
@@ -463,7 +463,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     provoke: async (at) => {
       const clientId = await registered(at);
       await at.call(put(LARGE));
-      // Its answer holds the value before.
+      // Its response contains the previous value.
       await at.call(put(), nth(clientId, 1, 1));
       return at.call(put(), nth(clientId, 1, 1));
     },

@@ -1,6 +1,7 @@
 /**
- * What docs/reference/errors.md says to do, done: each error is provoked, the advice is followed, and then it works. Here with real members;
- * what takes faults or minutes stands in advice-simulated.ts, and what takes processes is named at the end.
+ * Tests the advice in docs/reference/errors.md: provoke each error, follow its advice, and expect success. This file
+ * uses real members. Errors that need faults or minutes are in advice-simulated.ts, and those that need processes are
+ * listed at the end.
  */
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, truncate } from "node:fs/promises";
@@ -36,11 +37,11 @@ interface Place {
   readonly client: Client;
   readonly session: Session;
   readonly second: Second;
-  /** One with little space. */
+  /** A member with a small quota. */
   readonly full: Node;
 }
 
-/** A member that comes and goes. */
+/** A second member that joins and leaves. */
 class Second {
   readonly dir: string;
   readonly url: string;
@@ -67,7 +68,7 @@ function asNumber(value: unknown): number {
 
 const ORIGIN = "https://proxy.example";
 const LEASE = leaseId(7n);
-/** A member by another name. */
+/** A member with another name. */
 const OTHER = { name: "other", clusterToken: "others", peers: [{ name: "other", peerUrl: "ws://127.0.0.1:1" }] };
 const ANY_KEY = Uint8Array.of(97);
 const FROM_A_TO_B = { type: "readwrite", key: ANY_KEY, rangeEnd: Uint8Array.of(98) } as const;
@@ -404,7 +405,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
     },
     follow: async ({ client, second }) => {
       await second.start();
-      // Its first start is still on its way to the leader, too.
+      // Its first start may not have reached the leader yet.
       await until(["MEMBER_LEARNER_NOT_READY", "MEMBER_NOT_ENOUGH_STARTED"], () => client.members.promote(second.id!));
       const self = () => second.node!.members.find(({ id }) => id === second.id);
       await vi.waitFor(() => expect(self()?.isLearner).toBe(false), 10_000);
@@ -434,7 +435,7 @@ const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
   },
 };
 
-/** A proxy that says where a request comes from, as some do. Gives its address. */
+/** Starts a proxy that adds the origin of each request, as some do. Returns its address. */
 async function proxyTo(url: string): Promise<string> {
   const server = createServer((socket) => {
     const onward = connectTcp(Number(new URL(url).port), "127.0.0.1");
@@ -453,7 +454,7 @@ async function putThrough(url: string): Promise<void> {
   await client.put("a", "1");
 }
 
-/** In this order: each goes on with the users and roles of those before. */
+/** The order matters: each case uses the users and roles of the earlier ones. */
 const USERS: Partial<Record<ErrorCode, Walk<Place>>> = {
   AUTH_NOT_ENABLED: {
     advice: "everybody may do everything",
@@ -546,7 +547,7 @@ function requireAdvice(code: string, advice: string): void {
   expect(rows.find((line) => line.startsWith(`| \`${code}\``))).toContain(advice);
 }
 
-/** The error, which has to be this one. */
+/** Returns the attempt's error, which must have this code. */
 async function provoked(code: string, attempt: () => Promise<unknown>): Promise<StoreError> {
   try {
     await attempt();
@@ -558,14 +559,14 @@ async function provoked(code: string, attempt: () => Promise<unknown>): Promise<
 }
 
 test.each(Object.entries({ ...WALKS, ...USERS }))(
-  "after %s its advice works",
+  "the advice for %s works",
   async (code, { advice, provoke, follow }) => {
     requireAdvice(code, advice);
     await follow(place, await provoked(code, () => provoke(place)));
   },
 );
 
-test.each(Object.entries(SIMULATED))("after %s its advice works, in the simulated world", async (code, walk) => {
+test.each(Object.entries(SIMULATED))("the advice for %s works in the simulation", async (code, walk) => {
   requireAdvice(code, walk.advice);
   const stage = new Stage();
   onTestFinished(() => stage.end());
@@ -574,43 +575,46 @@ test.each(Object.entries(SIMULATED))("after %s its advice works, in the simulate
   await stage.world.settle(walk.follow(stage, error));
 });
 
-/** Walked by another test, which needs processes or looks closer. */
+/** Errors that another test covers, because it needs processes or checks more. */
 const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string]>> = {
   MEMBER_MISMATCH: [
     "test/unit/transport/peers.test.ts",
-    "further addresses are tried in turn; a wrong member at one of them is named",
+    "tries further addresses in turn, and reports a wrong member at one of",
   ],
   WAL_CORRUPT: [
     "test/regression/restart.test.ts",
-    "a damaged member is named, the others serve, and what is said brings it back",
+    "a corrupt member is reported, the others serve, and the printed advice",
   ],
   MEMBER_DATA_LOST: [
     "test/regression/restart.test.ts",
-    "without n3's directory two members serve, and what is said of n3 brings it back for good",
+    "without n3's directory two members serve, and the printed advice",
   ],
   TOO_MANY_CONNECTIONS: [
     "test/regression/descriptors.test.ts",
-    "240 clients of three members that may open 128 files: none ends, and who is too many is told so by name",
+    "three members with 128 file descriptors survive 240 clients, and",
   ],
   TOO_MANY_CONFLICTS: ["test/regression/stm.test.ts", "a slow function commits once all writers take a lock"],
-  TLS_FAILED: ["test/e2e/cli/certs.test.ts", "certs init makes what each machine needs"],
+  TLS_FAILED: ["test/e2e/cli/certs.test.ts", "certs init creates each host's certificates, and renews them with the"],
   PERMISSION_DENIED: [
     "test/compat/client-backends/etcd.test.ts",
-    "users have a password and permissions, and stay logged in when both change and when leaders die",
+    "users stay authenticated across changes of password and permissions",
   ],
   NOT_SUPPORTED_BY_ETCD: [
     "test/compat/client-backends/etcd.test.ts",
-    "what etcd cannot do is refused by name, and can be done as the message says",
+    "features that etcd lacks fail with NOT_SUPPORTED_BY_ETCD, and the",
   ],
   // Its advice is to report it with the log.
-  INTERNAL: ["test/unit/transport/client-listener.test.ts", "an error without a name is INTERNAL, unknown, and logged"],
+  INTERNAL: [
+    "test/unit/transport/client-listener.test.ts",
+    "an unexpected error is INTERNAL, has an unknown outcome, and is logged",
+  ],
 };
 
 test("every error's advice is followed by a test", () => {
   const walked = [WALKS, USERS, SIMULATED, ELSEWHERE].flatMap((table) => Object.keys(table));
   expect(walked.sort()).toEqual(Object.keys(ERRORS).sort());
   for (const [file, title] of Object.values(ELSEWHERE)) {
-    // As the beginning of a string: a title may have its case behind it.
+    // Match only the prefix, because a title may end with its case.
     expect(readFileSync(file, "utf8").includes(`"${title}`), `${file}: ${title}`).toBe(true);
   }
 });

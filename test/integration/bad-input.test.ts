@@ -1,4 +1,4 @@
-/** Whatever a stranger or a careless program sends: one named error, that connection alone, and nothing changes. */
+/** Invalid or hostile input causes one specific error, affects only that connection, and changes nothing. */
 import { afterAll, describe, expect, test } from "vitest";
 import { WebSocket } from "ws";
 import { ERRORS, type ErrorCode } from "../../src/base/errors.ts";
@@ -81,7 +81,7 @@ describe("a bad request", () => {
     ["removal of an unknown member", "MEMBER_NOT_FOUND", () => client.members.remove(memberId(1n))],
   ];
 
-  test.for(table)("%s ends %s", async ([, code, call, message = ERRORS[code].message]) => {
+  test.for(table)("%s fails with %s", async ([, code, call, message = ERRORS[code].message]) => {
     const before = await revision();
     const error = await failure(call());
     expect(error).toMatchObject({ code, message, outcome: "rejected" });
@@ -89,7 +89,7 @@ describe("a bad request", () => {
   });
 });
 
-/** Connects as a stranger would, sends, and waits for the end. */
+/** Connects as an untrusted client, sends the frames, and waits for the close. */
 function stranger(
   url: string,
   frames: readonly (Uint8Array | string)[],
@@ -116,21 +116,21 @@ describe("a hostile connection", () => {
     ["70 MB", [new Uint8Array(70 << 20)]],
   ];
 
-  test.each(hostile)("%s to the client door ends that connection only", async (_, frames) => {
+  test.each(hostile)("%s on the client port closes only that connection", async (_, frames) => {
     const before = await revision();
     expect(await stranger(node.clientUrl!, frames)).toMatch(/^\d{4} /);
     await client.get("k");
     expect(await revision()).toBe(before);
   });
 
-  test.each(hostile)("%s to the peer door ends that connection only", async (_, frames) => {
+  test.each(hostile)("%s on the peer port closes only that connection", async (_, frames) => {
     const before = await revision();
     expect(await stranger(node.peerUrl!, frames)).toMatch(/^\d{4} /);
     await client.get("k");
     expect(await revision()).toBe(before);
   });
 
-  test("a foreign origin is refused at both doors", async () => {
+  test("a foreign origin is rejected on both ports", async () => {
     const headers = { origin: "https://evil.example" };
     expect(await stranger(node.clientUrl!, [], headers)).toBe("HTTP 403");
     expect(await stranger(node.peerUrl!, [], headers)).toBe("HTTP 403");
@@ -138,7 +138,7 @@ describe("a hostile connection", () => {
 });
 
 test.each(["keepAliveTimeMs", "keepAliveTimeoutMs", "maxSendBytes", "maxReceiveBytes", "timeoutMs", "dialTimeoutMs"])(
-  "connect names %s where it cannot be",
+  "connect rejects an invalid %s",
   async (name) => {
     for (const value of [0, -1, Number.NaN]) {
       const error: unknown = await connect({ endpoints: ["127.0.0.1:1"], [name]: value }).catch((reason) => reason);

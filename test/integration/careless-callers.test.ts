@@ -1,4 +1,7 @@
-/** As test/regression/same-on-all-members.test.ts, with what never made members differ, and must not begin to. */
+/**
+ * Like test/regression/same-on-all-members.test.ts, for inputs that have never made members diverge and must not start
+ * to.
+ */
 import { describe, expect, test, vi } from "vitest";
 import type { Op } from "../../src/client/txn.ts";
 import { type Client, type Compare, compare, op } from "../../src/index.ts";
@@ -9,7 +12,7 @@ const put = (more: object) => ({ kind: "put", key: bytes("odd"), value: bytes("2
 const when = (client: Client, condition: Compare, then: Op) => client.txn().if(condition).then(then).commit();
 
 function resizable(): Uint8Array {
-  // Of newer JavaScript than the types.
+  // Resizable buffers are newer than our type library.
   const buffer: ArrayBuffer = new (untyped(ArrayBuffer))(16, { maxByteLength: 32 });
   return new Uint8Array(buffer, 8);
 }
@@ -76,11 +79,11 @@ describe("a caller without types", () => {
     ["a request of no kind", (client) => client.request(untyped({ kind: "__proto__" }))],
   ];
 
-  test.each(CASES)("%s means the same everywhere, or is refused by name", (_, call) => expectSameOrRefused(call));
+  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRefused(call));
 });
 
-describe("a program that edits what it gave and got", () => {
-  test("the first bytes that it sends away to another thread take no constant of the library with them", async () => {
+describe("an application that mutates arguments and results", () => {
+  test("transferring its first bytes to another thread detaches no constant of the library", async () => {
     // As in a new process, where constants are encoded while modules load.
     vi.resetModules();
     const { encodeUtf8 } = await import("../../src/base/bytes.ts");
@@ -91,12 +94,12 @@ describe("a program that edits what it gave and got", () => {
     try {
       structuredClone(first, { transfer: [first.buffer as ArrayBuffer] });
     } catch {
-      // Newer versions of Node say so, older ones clone what was to be sent.
+      // Newer Node.js versions throw. Older ones clone the buffer instead.
     }
     expect(constant).toEqual(bytes("constant"));
   });
 
-  test("addresses of a member changed right after the call", async () => {
+  test("mutating peer URLs right after the call has no effect", async () => {
     const members = await trio();
     const [, , third] = members.nodes;
     const peerUrls = [third!.peerUrl!, "ws://127.0.0.1:1"];
@@ -105,7 +108,7 @@ describe("a program that edits what it gave and got", () => {
     await updated;
     await expectSame(members);
   });
-  test("edited events and previous values are nobody else's", async () => {
+  test("mutating events and previous values affects no other reader", async () => {
     const members = await trio();
     const { leading } = members;
     await leading.put("event", "old");

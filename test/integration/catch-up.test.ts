@@ -1,4 +1,6 @@
-/** Real sockets and disks: a member that was away until its log was gone catches up by snapshot while 100 writers are served. */
+/**
+ * Snapshot catch-up with real sockets and disks: a member returns after log compaction while 100 writers are served.
+ */
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Node } from "../../src/node/node.ts";
@@ -11,12 +13,12 @@ async function metric(url: string, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\d+)`, "m").exec(page)?.[1] ?? Number.NaN);
 }
 
-/** Looks again with each turn of the loop. */
+/** Polls on each iteration of the event loop. */
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   while (!(await holds())) await new Promise((resolve) => setImmediate(resolve));
 }
 
-test("a member that comes back behind the log catches up under load, and holds what the others hold", async () => {
+test("a member that returns after log compaction catches up under load, and has the same state as its peers", async () => {
   const root = temporaryDir();
   const port = await freeBlock(3);
   const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
@@ -49,15 +51,15 @@ test("a member that comes back behind the log catches up under load, and holds w
     }
   });
   await until(() => acknowledged > 2_000);
-  /** Looks now and then, as the writers go on: a page for each turn would leave the members no time. */
+  /** Poll rarely: a scrape per event loop iteration would starve the members. */
   const reaches = async (url: string, name: string, least: number): Promise<void> => {
     while (!((await metric(url, name)) >= least)) {
       const seen = acknowledged;
       await until(() => acknowledged >= seen + 100);
     }
   };
-  // For about an election timeout the leader keeps the log for whoever it heard of lately. The third member may have got
-  // a few entries more than it said. Many writes share an entry.
+  // For about an election timeout, the leader retains the log for recently active followers. The third member may have
+  // a few more entries than it reported. Many writes share an entry.
   for (const { clientUrl } of [one, two]) await reaches(clientUrl!, "quorate_log_first_index", raftIndex + 50);
   const again = await open("n3");
   onTestFinished(() => again.close({ transferLeadership: false }));

@@ -1,6 +1,7 @@
 /**
- * A whole member on a directory with one wrong byte, or one file gone or cut short: it answers with everything that was
- * acknowledged, or refuses to start by name, twice. (The storage layer alone, more densely: test/unit/storage/damage.test.ts.)
+ * Disk corruption: a member starts on a directory with one flipped byte, or one missing or truncated file. It must
+ * serve every acknowledged write, or fail to start with a specific error, twice in a row.
+ * test/unit/storage/damage.test.ts tests the storage layer alone, more densely.
  */
 import { cp, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -35,7 +36,7 @@ async function filesOf(directory: string): Promise<{ path: string; size: number 
 }
 
 beforeAll(async () => {
-  // Each life turns the logs of the one before into tables; the last one ends without a flush, as a killed process does.
+  // Each run turns the logs of the previous one into tables. The last run ends without a flush, like a killed process.
   for (let life = 0; life < 3; life++) {
     const node = await Node.open({ dir: image, flushIntervalMs: 60_000 });
     const client = node.client();
@@ -50,7 +51,7 @@ beforeAll(async () => {
   files = await filesOf(image);
 });
 
-/** `undefined` if everything is there, else the code of the refusal. Anything else is a wrong answer and throws. */
+/** Returns `undefined` if all data is there, or the error code of the failed start. Throws on wrong data. */
 async function start(dir: string): Promise<string | undefined> {
   let node: Node;
   try {
@@ -88,12 +89,12 @@ async function withDamage(damage: (dir: string) => Promise<void>): Promise<strin
   }
 }
 
-test("the undamaged directory opens", async () => {
+test("the intact directory opens", async () => {
   expect(await withDamage(async () => {})).toBeUndefined();
   expect(files.map(({ path }) => path).filter((path) => path.startsWith("wal/")).length).toBeGreaterThan(2);
 });
 
-test(`a wrong byte in any file is recovered from or refused (seed ${seed})`, async () => {
+test(`a flipped byte in any file is recovered from or detected (seed ${seed})`, async () => {
   const random = prng(seed);
   const refused = new Set<string>();
   for (const { path, size } of files) {
@@ -116,7 +117,7 @@ test(`a wrong byte in any file is recovered from or refused (seed ${seed})`, asy
   expect([...refused].sort()).toEqual(["STATE_CORRUPT", "WAL_CORRUPT"]);
 }, 240_000);
 
-test("a file that is gone or cut short is recovered from or refused", async () => {
+test("a missing or truncated file is recovered from or detected", async () => {
   for (const { path, size } of files) {
     const ways: readonly (readonly [string, (file: string) => Promise<void>])[] = [
       ["gone", (file) => rm(file)],
@@ -131,7 +132,7 @@ test("a file that is gone or cut short is recovered from or refused", async () =
   }
 }, 240_000);
 
-test("a member alone is not told to delete the only copy", async () => {
+test("the error of a single member does not advise deleting the only copy", async () => {
   const dir = join(root, "alone");
   await cp(image, dir, { recursive: true });
   await truncate(join(dir, "tail"), 0);

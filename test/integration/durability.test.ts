@@ -1,6 +1,6 @@
 /**
- * What a power cut would show: no acknowledgement leaves a member before the fdatasync of its record has returned. A
- * killed process keeps the page cache, so killing cannot show it; the system calls can.
+ * Durability: a member acknowledges a write only after the fdatasync of its record has returned. Killing the process
+ * cannot test this, because the page cache survives. So the test traces the system calls.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -18,18 +18,18 @@ import { checkDurability, TRACED_CALLS } from "../support/strace.ts";
 const source = (path: string): string => fileURLToPath(new URL(path, import.meta.url));
 const PUTS = 40;
 
-// Debian's package "strace". Where it must not be missing (CI), its absence is a failure.
+// Debian's package "strace". In CI, a missing strace fails the test.
 const missing = spawnSync("strace", ["-V"], { stdio: "ignore" }).status !== 0;
 const needsStrace = test.skipIf(missing && process.env.QUORATE_REQUIRE_STRACE === undefined);
 
 interface Traced {
   readonly dir: string;
   readonly firstLine: string;
-  /** Ends the process and gives its trace. */
+  /** Stops the process and returns its trace. */
   finish(): Promise<string>;
 }
 
-/** strace would pass nothing on: the signal goes to its child. */
+/** strace does not forward signals, so signal its child. */
 function signalTraced(strace: ChildProcess, signal: NodeJS.Signals): void {
   const children = readFileSync(`/proc/${strace.pid}/task/${strace.pid}/children`, "utf8").trim();
   for (const pid of children.split(" ").filter((text) => text !== "")) process.kill(Number(pid), signal);

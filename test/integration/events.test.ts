@@ -1,4 +1,4 @@
-/** What clients tell their program: a log, and events for everybody in the process. */
+/** Client observability: logging, and events on diagnostics channels. */
 import { subscribe, tracingChannel, unsubscribe } from "node:diagnostics_channel";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
@@ -51,7 +51,7 @@ test("a log that throws fails no call, and loses no connection", async () => {
   expect(await client.getText("a")).toBe("1");
 });
 
-test("a program that waits for a store that does not run is told so, once", async () => {
+test("emits one warning while an application waits for a store that is down", async () => {
   const warned = vi.spyOn(process, "emitWarning").mockReturnValue();
   const now = vi.spyOn(performance, "now");
   onTestFinished(() => void vi.restoreAllMocks());
@@ -62,7 +62,7 @@ test("a program that waits for a store that does not run is told so, once", asyn
     diagnosticsAndWarning.notify({ kind, ...(kind === "call" ? { error: new StoreError("UNAVAILABLE") } : {}) });
   };
   after(1, "call");
-  after(5, "call"); // an ordinary call has ended with an error by now
+  after(5, "call"); // an ordinary call has failed by now
   after(6, "connected");
   after(8, "call");
   after(13, "call");

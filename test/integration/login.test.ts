@@ -1,4 +1,4 @@
-/** quorate's own client as a user: `connect({ username, password })`. */
+/** Authentication with quorate's client: `connect({ username, password })` and tokens. */
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Client } from "../../src/client/client.ts";
 import { type ConnectOptions, connect } from "../../src/node/connect.ts";
@@ -40,7 +40,7 @@ async function loginsFailed(): Promise<number> {
   return Number(/^quorate_auth_failures_total (.*)$/m.exec(await metrics.text())![1]);
 }
 
-test("a client that has a user goes on when users are switched on, a stranger does not", async () => {
+test("when authentication is enabled, a client with credentials keeps working and an anonymous one does not", async () => {
   const [ann, stranger] = [await as("ann"), await as()];
   const watch = ann.watch("app/", { prefix: true });
   await watch.opened();
@@ -54,7 +54,7 @@ test("a client that has a user goes on when users are switched on, a stranger do
   expect(told).toEqual(["before", "before", "after"]);
 });
 
-test("a wrong password is told at the first call, and a new one holds from the next login on", async () => {
+test("a wrong password fails the first call, and a new password applies from the next authentication", async () => {
   await ask({ kind: "authEnable" });
   const wrong = await as("ann", "wrong");
   await expect(wrong.get("app/1")).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "rejected" });
@@ -66,7 +66,7 @@ test("a wrong password is told at the first call, and a new one holds from the n
   await (await as("ann", "new")).put("app/1", "z");
 });
 
-test("a login that fits only the newest password does not count as failed", async () => {
+test("a password that changes during authentication is not counted as a failure", async () => {
   await ask({ kind: "authEnable" });
   const hashedPassword = btoa(await bcryptPasswords().hash("new"));
   // The member compares the old hash, which takes long. Meanwhile the password changes.
@@ -76,14 +76,14 @@ test("a login that fits only the newest password does not count as failed", asyn
   expect(await loginsFailed()).toBe(0);
 });
 
-test("the hundred connections of a program log in at once with one hash", async () => {
+test("a hundred concurrent authentications of one user cost one password hash", async () => {
   await ask({ kind: "authEnable" });
   const login = { kind: "authenticate", name: "ann", password: "ann" } as const;
   const answers = await Promise.all(Array.from({ length: 100 }, () => root.request(login)));
   expect(new Set(answers.map(({ result }) => result.token)).size).toBe(1);
 });
 
-test("a watch ends with the reason when its user loses the right", async () => {
+test("a watch fails with the reason when its user loses the permission", async () => {
   await ask({ kind: "authEnable" });
   const watch = (await as("ann")).watch("app/", { prefix: true });
   await watch.opened();
@@ -92,7 +92,7 @@ test("a watch ends with the reason when its user loses the right", async () => {
   await expect(watch.next()).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
 });
 
-test("a client in the member's process may do what its user may", async () => {
+test("an in-process client has its user's permissions", async () => {
   await ask({ kind: "authEnable" });
   const ann = node.client({ user: "ann" });
   await ann.put("app/1", "x");
@@ -118,23 +118,23 @@ async function closed(options: NodeOptions): Promise<Node> {
   return member;
 }
 
-/** The HTTP status with which the gateway answers a read of a key. */
+/** The HTTP status of a read through the gateway. */
 async function statusWith(token: string, { clientUrl }: Node): Promise<number> {
   const url = `${clientUrl!.replace("ws:", "http:")}/v3/kv/range`;
   return (await fetch(url, { method: "POST", headers: { authorization: token }, body: '{"key":"YQ=="}' })).status;
 }
 
-test("a login ends after the time that the member was told, and the client logs in again", async () => {
+test("a token expires after the configured TTL, and the client authenticates again", async () => {
   const member = await closed({ authTokenTtlMs: 200 });
   const { result } = await member.client().request({ kind: "authenticate", name: "root", password: "root" });
   await expect.poll(() => statusWith(result.token, member)).toBe(401);
   await using client = await connect({ endpoints: [member.clientUrl!], username: "root", password: "root" });
-  // The client goes on over several logins.
+  // The client keeps working across several token expiries.
   const start = performance.now();
   for (let i = 0; performance.now() < start + 700; i++) await client.put("a", String(i));
 });
 
-test("after its login has ended, a client goes on although it waits for a lock", async () => {
+test("a client that waits for a lock keeps working after its token expires", async () => {
   const member = await closed({ authTokenTtlMs: 200 });
   const own = member.client();
   const { id } = await own.lease.grant(60);
@@ -154,14 +154,14 @@ test("after its login has ended, a client goes on although it waits for a lock",
 const trusting = (): Promise<Node> => closed({ jwtKeyFile: jwtKeyFile(), authTokenTtlMs: Number.MAX_VALUE });
 
 describe.each(["quorate", "etcd"] as const)(
-  "a client with tokens of another program, over the protocol of %s",
+  "a client with externally issued tokens, over the %s protocol",
   (protocol) => {
     async function holding(token: NonNullable<ConnectOptions["token"]>, member: Node): Promise<Client> {
       const endpoints = new URL(member.clientUrl!).host;
       return openClient({ endpoints, protocol, token, timeoutMs: 20_000 });
     }
 
-    test("gets a new one when a member refuses the old one, and its watches go on", async () => {
+    test("fetches a new token when the old one is rejected, and its watches continue", async () => {
       const member = await trusting();
       const own = member.client();
       const users = ["ann", "bob"];
@@ -186,7 +186,7 @@ describe.each(["quorate", "etcd"] as const)(
       expect(seen).toEqual(["1", "2"]);
     });
 
-    test("is told at once that its only token is refused", async () => {
+    test("fails at once if its static token is rejected", async () => {
       const member = await trusting();
       await (await holding(tokenOf("root"), member)).put("a", "1");
       const refused = { code: "UNAUTHENTICATED", outcome: "rejected" };
@@ -194,7 +194,7 @@ describe.each(["quorate", "etcd"] as const)(
       await expect((await holding("x", member)).get("a")).rejects.toMatchObject(refused);
     });
 
-    test("asks again if the other program does not answer the first time", async () => {
+    test("retries if the token provider fails the first time", async () => {
       const member = await trusting();
       let isDown = true;
       const client = await holding(() => {
@@ -208,7 +208,7 @@ describe.each(["quorate", "etcd"] as const)(
       await expect(mistaken.get("a")).rejects.toMatchObject(failed);
     });
 
-    test("keeps its watches if the other program does not answer when a member refuses the old token", async () => {
+    test("keeps its watches if the token provider fails after the old token is rejected", async () => {
       const member = await trusting();
       const own = member.client();
       await own.request({ kind: "userAdd", name: "ann", password: "", options: { noPassword: true } });
@@ -226,11 +226,11 @@ describe.each(["quorate", "etcd"] as const)(
       expect((await watch.next()).value?.events[0]?.kv.text()).toBe("1");
     });
 
-    test("may read its token from a file, where a line break follows", async () => {
+    test("accepts a token with a trailing line break, as read from a file", async () => {
       await (await holding(`${tokenOf("root")}\n`, await trusting())).put("a", "1");
     });
 
-    test("is told what is wrong with a token that no member can get", async () => {
+    test("reports a token with characters that cannot be sent", async () => {
       const member = await trusting();
       const refused = {
         code: "UNAUTHENTICATED",
@@ -239,14 +239,14 @@ describe.each(["quorate", "etcd"] as const)(
       await expect((await holding("to\nken", member)).get("a")).rejects.toMatchObject(refused);
     });
 
-    test("may not log in with a password too", async () => {
+    test("rejects a token combined with a password", async () => {
       const both = connect({ endpoints: "127.0.0.1:1", protocol, token: "x", username: "ann" });
       await expect(both).rejects.toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("either") });
     });
   },
 );
 
-test("a token that is too long for a member is refused at once", async () => {
+test("a token that is too long is rejected at once", async () => {
   const member = await trusting();
   const token = signed({ username: "root", exp: Date.now() / 1_000 + 600, groups: "g".repeat(15_000) });
   await using client = await connect({ endpoints: [member.clientUrl!], token, timeoutMs: 20_000 });
@@ -254,7 +254,7 @@ test("a token that is too long for a member is refused at once", async () => {
   await expect(client.get("a")).rejects.toMatchObject(refused);
 });
 
-test("a learner tells its status to those who log in, with a password or a token", async () => {
+test("a learner reports its status to clients with a password or a token", async () => {
   const voter = await closed({ jwtKeyFile: jwtKeyFile(), listenPeerUrl: "ws://127.0.0.1:0" });
   const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
   await voter.client().members.add([peerUrl], { isLearner: true });
@@ -271,7 +271,7 @@ test("a learner tells its status to those who log in, with a password or a token
   }
 });
 
-test("a token that another program has signed names its user, until it ends", async () => {
+test("an externally signed token authenticates its user until it expires", async () => {
   const member = await trusting();
   const own = await member.client().request({ kind: "authenticate", name: "root", password: "root" });
   expect(await statusWith(own.result.token, member)).toBe(200);
@@ -307,7 +307,7 @@ test.each(["jwtAudience", "jwtIssuer"])("%s needs a key file, and must not be em
   }
 });
 
-test("without a quorum users log in, save a backup and start the missing member; a stranger learns no name", async () => {
+test("without a quorum, users can authenticate, save a backup and start the missing member, and anonymous clients learn no name", async () => {
   const listening = { listenClientUrl: "ws://127.0.0.1:0", listenPeerUrl: "ws://127.0.0.1:0" };
   const first = await closed({ ...listening, name: "first", requestTimeoutMs: 1_000 });
   const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;

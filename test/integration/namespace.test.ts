@@ -1,6 +1,6 @@
 /**
- * A namespace against a cluster of its own: whatever is done through the view gives what the same calls give where there are
- * no other keys, but for revisions, which are ahead by what was written before. Nothing outside changes.
+ * Compares a namespace with a separate cluster. Calls through the namespace must give the same results, except that
+ * revisions are offset by earlier writes. No key outside the namespace changes.
  */
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -29,7 +29,7 @@ async function open(): Promise<Client> {
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 const from = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "latin1"));
 
-/** An answer without who gave it; revisions from the view's beginning on. */
+/** A response without the member's identity, and with revisions relative to the namespace's start. */
 function shown(value: unknown, offset: number): unknown {
   if (value instanceof Uint8Array) return hex(value);
   if (Array.isArray(value)) return value.map((each) => shown(each, offset));
@@ -91,7 +91,8 @@ const { operation } = fc.letrec<{ operation: Op; operations: Op[] }>((tie) => ({
     { maxDepth: 2 },
     fc.tuple(key, getOptions).map(([k, options]): Op => op.get(k, options)),
     fc.tuple(key, value, putOptions).map(([k, v, options]): Op => op.put(k, v, options)),
-    // Not to the end of all keys: etcd overlooks such a one beside a put, and in a namespace there is none.
+    // Exclude deletes to the end of the keyspace: etcd's duplicate-key check overlooks them, but in a namespace the
+    // range has an end.
     fc
       .tuple(key, deleteOptions)
       .map(([k, options]): Op => op.delete(k, options))
@@ -135,7 +136,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
           .else(...failure)
           .commit(),
     })),
-  // Under the one lease, so none has to wait.
+  // All locks use the same lease, so none has to wait.
   key.map((name) => ({ text: `lock ${hex(name)}`, run: (c: ClientView) => services(c).lock(name, { lease: LEASE }) })),
   key.map((name) => ({
     text: `lock and unlock ${hex(name)}`,
@@ -163,7 +164,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 );
 
 const PREFIXES = ["app/", "a", "a\xff", "\xff", "\xff\xff", "\0", "\0\xff", "a\0"] as const;
-/** What lies around each, on both sides and at the edges. */
+/** Keys just outside the prefix, on both sides. */
 const neighbours = (prefix: string): string[] =>
   [
     "\0",
@@ -183,38 +184,35 @@ const neighbours = (prefix: string): string[] =>
   ].filter((each) => !each.startsWith(prefix) || each === prefix);
 
 describe("a namespace", () => {
-  test.each(PREFIXES)(
-    `gives what a cluster of its own gives, and reaches nothing else: %j (seed ${seed})`,
-    async (prefix) => {
-      await fc.assert(
-        fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 20 }), async (steps) => {
-          await using node = await Node.open({});
-          await using alone = await Node.open({});
-          const plain = node.client();
-          const own = alone.client();
-          for (const each of neighbours(prefix)) await plain.put(from(each), "outside");
-          for (const client of [plain, own]) await client.lease.grant(5_000, { id: LEASE });
-          // The lease holds keys of others too.
-          await plain.put(from(neighbours(prefix)[0]!), "outside", { lease: LEASE });
-          const before = await plain.get("", { prefix: true });
-          const offset = before.header.revision - (await own.get("a")).header.revision;
-          const view = plain.namespace(from(prefix));
-          for (const { text, run } of steps) {
-            expect(await answer(() => run(view), offset), text).toEqual(await answer(() => run(own), 0));
-          }
-          const after = await plain.get("", { prefix: true });
-          const isInside = (k: Uint8Array): boolean => k.length > prefix.length && hex(k).startsWith(hex(from(prefix)));
-          expect(after.kvs.filter((kv) => !isInside(kv.key))).toEqual(before.kvs);
-          // And what was written stands below the prefix, under its own name.
-          const written = await own.get("", { prefix: true });
-          expect(after.kvs.filter((kv) => isInside(kv.key)).map((kv) => hex(kv.key.slice(prefix.length)))).toEqual(
-            written.kvs.map((kv) => hex(kv.key)),
-          );
-        }),
-        { seed, numRuns: 8 },
-      );
-    },
-  );
+  test.each(PREFIXES)(`behaves like a separate cluster and touches no other key: %j (seed ${seed})`, async (prefix) => {
+    await fc.assert(
+      fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 20 }), async (steps) => {
+        await using node = await Node.open({});
+        await using alone = await Node.open({});
+        const plain = node.client();
+        const own = alone.client();
+        for (const each of neighbours(prefix)) await plain.put(from(each), "outside");
+        for (const client of [plain, own]) await client.lease.grant(5_000, { id: LEASE });
+        // The lease also has keys outside the namespace.
+        await plain.put(from(neighbours(prefix)[0]!), "outside", { lease: LEASE });
+        const before = await plain.get("", { prefix: true });
+        const offset = before.header.revision - (await own.get("a")).header.revision;
+        const view = plain.namespace(from(prefix));
+        for (const { text, run } of steps) {
+          expect(await answer(() => run(view), offset), text).toEqual(await answer(() => run(own), 0));
+        }
+        const after = await plain.get("", { prefix: true });
+        const isInside = (k: Uint8Array): boolean => k.length > prefix.length && hex(k).startsWith(hex(from(prefix)));
+        expect(after.kvs.filter((kv) => !isInside(kv.key))).toEqual(before.kvs);
+        // The written keys are stored under the prefix.
+        const written = await own.get("", { prefix: true });
+        expect(after.kvs.filter((kv) => isInside(kv.key)).map((kv) => hex(kv.key.slice(prefix.length)))).toEqual(
+          written.kvs.map((kv) => hex(kv.key)),
+        );
+      }),
+      { seed, numRuns: 8 },
+    );
+  });
 
   test("a watch sees what is inside, without the prefix, and nothing else", async () => {
     const client = await open();
@@ -241,7 +239,7 @@ describe("a namespace", () => {
     expect([await first(one), await first(open_), await first(lowest)]).toEqual(["a", "c", "\0"]);
   });
 
-  test("namespaces within namespaces; leases and their ids are shared", async () => {
+  test("can be nested, and shares leases and their ids", async () => {
     const client = await open();
     const inner = client.namespace("a/").namespace("b/");
     const { id } = await inner.lease.grant(100);
@@ -259,7 +257,7 @@ describe("a namespace", () => {
     expect((await client.get("", { prefix: true })).kvs).toEqual([]);
   });
 
-  test("its locks and elections are its own, in one queue with recipes on the view", async () => {
+  test("has its own locks and elections, which share their queues with Mutex and Election", async () => {
     const client = await open();
     const view = client.namespace("app/");
     await services(client).lock("jobs");
@@ -294,7 +292,7 @@ describe("a namespace", () => {
     expect((await services(client).leader("boss")).kv.text()).toBe("of all");
   });
 
-  test("a name or a key that is none reaches nothing", async () => {
+  test("an invalid name or key reaches nothing outside", async () => {
     const client = await open();
     await client.put("x", "outside");
     const view = client.namespace("app/");
@@ -310,7 +308,7 @@ describe("a namespace", () => {
     expect((await client.get("", { prefix: true })).kvs.map((kv) => kv.text())).toEqual(["outside"]);
   });
 
-  test("a txn that deletes to the end of the namespace and puts there is refused, as one that deletes any other range", async () => {
+  test("rejects a txn that deletes to the end of the namespace and also puts there, as for any other range", async () => {
     const client = await open();
     const both = (view: ClientView) =>
       view
@@ -318,11 +316,11 @@ describe("a namespace", () => {
         .then(op.delete("a", { fromKey: true }), op.put("b", "1"))
         .commit();
     await expect(both(client.namespace("app/"))).rejects.toMatchObject({ code: "DUPLICATE_KEY" });
-    // As etcd: to the end of all keys it is overlooked (etcd-semantics, duplicate keys).
+    // As in etcd, a delete to the end of the keyspace is not checked (etcd-semantics, duplicate keys).
     expect((await both(client)).succeeded).toBe(true);
   });
 
-  test("an empty key is no key, and the prefix is bytes or well-formed text", async () => {
+  test("rejects an empty key, and a prefix that is neither bytes nor well-formed text", async () => {
     const client = await open();
     await client.put("app/", "outside");
     const view = client.namespace("app/");

@@ -20,7 +20,7 @@ function open(options: NodeOptions): Promise<Node> {
 }
 
 describe("Node.open", () => {
-  test("without options is a cluster of one in memory that answers at once", async () => {
+  test("without options is an in-memory cluster of one that serves at once", async () => {
     const node = await open({});
     const client = node.client();
     const put = await client.put("a", "1");
@@ -30,7 +30,7 @@ describe("Node.open", () => {
     expect(new TextDecoder().decode(kvs[0]!.value)).toBe("1");
   });
 
-  test("with a directory finds everything again after close", async () => {
+  test("with a directory recovers all data after close", async () => {
     const dir = temporaryDir();
     const first = await open({ dir });
     for (let i = 0; i < 50; i++) await first.client().put(`k${i}`, `v${i}`);
@@ -44,7 +44,7 @@ describe("Node.open", () => {
     expect(header.revision).toBe(52);
   });
 
-  test("a directory in use is refused by name and stays usable", async () => {
+  test("a directory in use fails with DATA_DIR_IN_USE and stays usable", async () => {
     const dir = temporaryDir();
     const first = await open({ dir });
     const error = await failure(Node.open({ dir }));
@@ -53,12 +53,12 @@ describe("Node.open", () => {
     await first.client().put("still", "here");
   });
 
-  test("close answers the calls that are under way", async () => {
+  test("close completes the calls in flight", async () => {
     const node = await open({ dir: temporaryDir() });
     const client = node.client();
     await client.put("first", "registers the client");
     const puts = Array.from({ length: 200 }, (_, i) => client.put(`k${i}`, "v"));
-    // Handed over: the client's calls begin with the next turn.
+    // The client sends its calls in the next event loop iteration.
     await new Promise((resolve) => setImmediate(resolve));
     await node.close();
     expect((await Promise.allSettled(puts)).map(({ status }) => status)).toEqual(puts.map(() => "fulfilled"));
@@ -77,7 +77,7 @@ describe("Node.open", () => {
     expect(existsSync(dir)).toBe(false);
   });
 
-  test("lets go of a client that is closed", async () => {
+  test("does not retain a closed client", async () => {
     const node = await open({});
     setFlagsFromString("--expose-gc");
     const collect: () => void = runInNewContext("gc");
@@ -98,7 +98,7 @@ describe("Node.open", () => {
 
   test("a signal ends the search for a cluster to join", async () => {
     const giveUp = new AbortController();
-    // Somebody listens there and never says a word.
+    // A server that accepts connections and never responds.
     const silent = createServer(() => giveUp.abort(new Error("no longer")));
     const port = await listen(silent);
     const joining = open({
@@ -109,7 +109,7 @@ describe("Node.open", () => {
     expect(await failure(joining)).toMatchObject({ code: "CANCELLED", cause: giveUp.signal.reason });
   });
 
-  test("joining never founds a cluster, whatever lies in the directory", async () => {
+  test("joining never bootstraps a cluster, whatever the directory contains", async () => {
     const dir = temporaryDir();
     await writeFile(join(dir, "notes.txt"), "mine");
     const error = await failure(
@@ -122,22 +122,22 @@ describe("Node.open", () => {
     expect(error.code).toBe("UNAVAILABLE");
   });
 
-  test("a signal that is aborted already is a named error", async () => {
+  test("an already aborted signal fails with CANCELLED", async () => {
     expect((await failure(Node.open({ signal: AbortSignal.abort() }))).code).toBe("CANCELLED");
   });
 
-  test("a port in use is refused by name", async () => {
+  test("a port in use fails with ADDRESS_IN_USE", async () => {
     const first = await open({ listenClientUrl: "ws://127.0.0.1:0" });
     const error = await failure(Node.open({ listenClientUrl: first.clientUrl }));
     expect(error.code).toBe("ADDRESS_IN_USE");
   });
 
-  test("listening off loopback without a secret is refused", async () => {
+  test("listening off loopback without a secret is rejected", async () => {
     const error = await failure(Node.open({ listenPeerUrl: "ws://0.0.0.0:0" }));
     expect(error.code).toBe("BAD_CONFIG");
   });
 
-  test("tells its new peer address after a restart, where nobody but itself said the old one", async () => {
+  test("publishes its new peer URL after a restart, if it published the old one itself", async () => {
     const dir = temporaryDir();
     for (let start = 1; start <= 3; start++) {
       const node = await open({ dir, listenPeerUrl: "ws://127.0.0.1:0" });
@@ -158,7 +158,7 @@ describe("Node.open", () => {
           await client.members.add([peerUrl]);
           return true;
         } catch (error) {
-          // A second growth waits until the first newcomer counts as healthy, as in etcd.
+          // As in etcd, the second member can be added only once the first new one is healthy.
           if (StoreError.is(error, "UNHEALTHY") || StoreError.is(error, "MEMBER_NOT_ENOUGH_STARTED")) return false;
           throw error;
         }
@@ -188,7 +188,7 @@ async function until(condition: () => Promise<boolean>): Promise<void> {
 }
 
 describe("leases", () => {
-  test("in process and over a socket alike; a restart keeps them, and they end by themselves", async () => {
+  test("work in process and over a socket, survive a restart, and expire", async () => {
     const dir = temporaryDir();
     const options = { dir, listenClientUrl: "ws://127.0.0.1:0" };
     const node = await open(options);
@@ -232,8 +232,8 @@ describe("leases", () => {
   });
 });
 
-describe("answers within the process", () => {
-  test("are in bytes of their own, whatever the way that they came", async () => {
+describe("in-process responses", () => {
+  test("own their bytes, on every read path", async () => {
     const node = await open({});
     const client = node.client();
     const long = "x".repeat(2_000);
@@ -258,7 +258,7 @@ describe("answers within the process", () => {
     }
   });
 
-  test("a serializable read of one key refuses what any other call refuses", async () => {
+  test("a serializable read of one key rejects the same input as any other call", async () => {
     const node = await open({});
     const client = node.client();
     const serializable = true;

@@ -1,4 +1,4 @@
-/** `quorate ui`: the page of members that want certificates, which the browser does not have. */
+/** `quorate ui`: a proxy for the web UI of members that require client certificates, which the browser lacks. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
@@ -11,7 +11,7 @@ import { MAIN } from "../support/cli.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 
-test("quorate ui serves the page, and speaks to the members with its certificates", async () => {
+test("quorate ui serves the web UI, and connects to the members with its certificates", async () => {
   const certs = await CertificateFolder.make();
   onTestFinished(() => certs.remove());
   const node = await openNode({ listenClientUrl: "wss://127.0.0.1:0", tls: certs.member });
@@ -34,7 +34,7 @@ test("quorate ui serves the page, and speaks to the members with its certificate
   await ended;
 });
 
-test("for a real etcd, the page waits only once for a member that does not answer", async () => {
+test("with etcd, the web UI waits only once for an unresponsive member", async () => {
   let asked = 0;
   const silent = createServer(() => void asked++);
   const port = await listen(silent);

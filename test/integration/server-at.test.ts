@@ -17,7 +17,7 @@ test.each<[string | undefined, string, (socket: Socket) => void]>([
   ["etcd", "is an etcd", version({ etcdserver: "3.6.0" })],
   ["quorate", "is a member of quorate", version({ etcdserver: "3.6.0", quorate: "1.0.0" })],
   [undefined, "is something else", version({})],
-])("the answer is %s if a server that first refused HTTP/1.1 %s", async (expected, _, last) => {
+])("detects %s if a server that first rejected HTTP/1.1 %s", async (expected, _, last) => {
   const connections = [silent, http2, last];
   const server = createServer((socket) => {
     socket.on("error", () => {});

@@ -1,4 +1,4 @@
-/** Bytes that a program is given are its own: whatever it does to them reaches nothing else. */
+/** The application owns the bytes that it receives: mutating or transferring them affects nothing else. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Client } from "../../src/client/client.ts";
@@ -15,11 +15,11 @@ async function open(way: (typeof WAYS)[number]): Promise<Client> {
   return client;
 }
 
-describe.each(WAYS)("what a program is given, %s", (way) => {
+describe.each(WAYS)("returned bytes, %s", (way) => {
   test.each([
     ["a value", { serializable: true }],
     ["a value read through the leader", {}],
-  ])("%s sent away to another thread takes nobody else's bytes with it", async (_, options) => {
+  ])("transferring %s to another thread detaches no other bytes", async (_, options) => {
     const client = await open(way);
     await client.put("a", "x".repeat(100));
     const [[kv], [other]] = [(await client.get("a", options)).kvs, (await client.get("a", options)).kvs];
@@ -36,7 +36,7 @@ describe.each(WAYS)("what a program is given, %s", (way) => {
     expect(other!.text()).toBe("x".repeat(100));
   });
 
-  test("a leader's value changed leaves the election as it is", async () => {
+  test("mutating a leader's value does not change the election", async () => {
     const client = await open(way);
     await services(client).campaign("e", "me");
     const { kv } = await services(client).leader("e");

@@ -19,7 +19,7 @@ async function open(options: Parameters<typeof Node.open>[0] = {}): Promise<{ no
   return { node, client: node.client() };
 }
 
-/** Keys with a past, a deleted one, and a lease; compacted a little. */
+/** Writes keys with history, a deleted key and a lease, and compacts a little. */
 async function fill(client: Client): Promise<{ lease: bigint }> {
   for (let i = 0; i < 50; i++) await client.put(`k${i % 20}`, `value ${i} ${"x".repeat(i * 40)}`);
   await client.delete("k7");
@@ -29,7 +29,7 @@ async function fill(client: Client): Promise<{ lease: bigint }> {
   return { lease: id };
 }
 
-test("a member alone, saved and restored: the keys, the lease with its whole TTL, and a revision moved on", async () => {
+test("restoring a single member keeps the keys, resets the lease to its full TTL, and bumps the revision", async () => {
   const root = temporaryDir();
   const { node, client } = await open();
   const { lease } = await fill(client);
@@ -53,7 +53,7 @@ test("a member alone, saved and restored: the keys, the lease with its whole TTL
   expect(after.kvs).toEqual(before.kvs);
   expect(after.header.revision).toBe(restored.revision);
   expect(after.header.clusterId).not.toBe(before.header.clusterId);
-  // The member that was the old cluster is none of this one.
+  // The old member does not belong to the new cluster.
   expect((await again.client.members.list()).members.map(({ id }) => id)).toEqual([restored.memberId]);
 
   const { ttl, grantedTtl, keys } = await again.client.lease.timeToLive(lease as never, { keys: true });
@@ -63,7 +63,7 @@ test("a member alone, saved and restored: the keys, the lease with its whole TTL
   await again.client.lease.revoke(lease as never);
   expect((await again.client.get("leased")).kvs).toEqual([]);
 
-  // Whoever stands anywhere in the old history is told that it is gone.
+  // A watch from any revision of the old history fails with COMPACTED.
   for (const startRevision of [11, before.header.revision, before.header.revision + 500, restored.revision - 1]) {
     await using watch = again.client.watch("", { prefix: true, startRevision });
     await expect(watch.next()).rejects.toMatchObject({
@@ -83,7 +83,7 @@ test("with a bump of 0 the revision and its history are the old ones", async () 
   const { revision } = await saveSnapshot(client, file);
   const hash = await client.hashKv("");
   const then = await client.get("", { prefix: true, revision: 30 });
-  // What comes later is not in it.
+  // Later writes are not in the snapshot.
   await client.put("later", "1");
 
   const dir = join(root, "restored");
@@ -116,7 +116,7 @@ test("three members restored from one file are one cluster, and agree", async ()
     });
     expect(revision).toBe(saved.revision + 500);
   }
-  // Restored members wait for nobody: two of them are a majority.
+  // Restored members do not wait for each other: two are a quorum.
   const listenClientUrl = "ws://127.0.0.1:0";
   const start = (name: string) => open({ name, peers, clusterToken: token, dir: join(root, name), listenClientUrl });
   const two = [await start("n1"), await start("n2")];
@@ -144,7 +144,7 @@ test("three members restored from one file are one cluster, and agree", async ()
   );
 });
 
-test("what cannot be restored changes nothing", async () => {
+test("a failed restore changes nothing", async () => {
   const root = temporaryDir();
   const { client } = await open();
   await fill(client);
@@ -173,7 +173,7 @@ test("what cannot be restored changes nothing", async () => {
   expect(await readdir(lives)).toEqual(names);
 });
 
-test("the ids of the old cluster are refused: members of both could meet", async () => {
+test("rejects the old cluster's ids, because members of both clusters could meet", async () => {
   const root = temporaryDir();
   const peers: { name: string; peerUrl: string }[] = [];
   for (const name of ["n1", "n2"]) peers.push({ name, peerUrl: `ws://127.0.0.1:${await freeBlock(1)}` });
@@ -189,7 +189,7 @@ test("the ids of the old cluster are refused: members of both could meet", async
   expect(await outcome(restoreSnapshot({ file, dir, name: "n1", peers, clusterToken: "second" }))).toBe("done");
 });
 
-test(`a file that is short, damaged or foreign is refused by name, and nothing is made of it (seed ${seed})`, async () => {
+test(`a truncated, corrupt or foreign file fails with a specific error and creates nothing (seed ${seed})`, async () => {
   const root = temporaryDir();
   const { client } = await open();
   await fill(client);
@@ -225,7 +225,7 @@ test(`a file that is short, damaged or foreign is refused by name, and nothing i
   expect(await readdir(root)).toEqual(["a.snap", "spoilt.snap"]);
 });
 
-test("a save that is interrupted leaves what was there before", async () => {
+test("an interrupted save keeps the previous file", async () => {
   const root = temporaryDir();
   const { node, client } = await open({ listenClientUrl: "ws://127.0.0.1:0" });
   await fill(client);

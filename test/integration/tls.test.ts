@@ -1,4 +1,4 @@
-/** Members that speak TLS with each other and with their clients. */
+/** TLS between members, and between members and clients. */
 import { readFileSync } from "node:fs";
 import { request } from "node:https";
 import { join } from "node:path";
@@ -14,7 +14,7 @@ afterAll(() => certs.remove());
 
 const URL = "wss://127.0.0.1:0";
 
-/** Opens one of three members, whose data are in this directory. */
+/** Returns a function that opens one of three members with their data under `root`. */
 async function trioIn(root: string): Promise<(i: number) => Promise<Node>> {
   const port = await freeBlock(6);
   const peers: StaticMember[] = [0, 2, 4].map((at, i) => ({
@@ -44,7 +44,7 @@ async function pageOf(node: Node, path: string): Promise<string> {
   });
 }
 
-test("certificates are renewed while clients write and a member restarts: nobody sees an error", async () => {
+test("rotating certificates while clients write and a member restarts causes no error", async () => {
   const root = temporaryDir();
   const open = await trioIn(root);
   const nodes = await Promise.all([0, 1, 2].map(open));
@@ -66,7 +66,7 @@ test("certificates are renewed while clients write and a member restarts: nobody
   nodes[1] = await open(1);
   await using late = await connect({ endpoints: [endpoints[1]!], tls: certs.client });
   await late.put("late", "1");
-  // A member looks at its process every ten seconds.
+  // A member samples its process metrics every ten seconds.
   const expiresAt = async () => Number(expiry.exec(await pageOf(nodes[2]!, "/metrics"))![1]);
   await vi.waitFor(async () => expect(await expiresAt()).toBeGreaterThan(before + 80_000), { timeout: 60_000 });
   isOver = true;
@@ -97,12 +97,12 @@ test("a certificate's common name is a user, over each protocol", async () => {
     await client.put("app", "1");
     await expect(client.put("other", "1")).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
   }
-  // A login goes before the certificate.
+  // A password takes precedence over the certificate.
   await using admin = await connect({ endpoints: [url], tls: certs.client, username: "root", password: "secret" });
   await admin.put("other", "1");
 });
 
-test("members and clients that look at no certificates are encrypted without an authority", async () => {
+test("members and clients that skip certificate verification use TLS without a CA", async () => {
   const root = temporaryDir();
   const port = await freeBlock(4);
   const urls = [0, 1, 2, 3].map((at) => `wss://127.0.0.1:${port + at}`);
@@ -128,7 +128,7 @@ test("members and clients that look at no certificates are encrypted without an 
   for (const node of nodes) await node.close();
 });
 
-test("a member joins, and a client is told by name what its certificate lacks", async () => {
+test("a member joins over TLS, and a client gets a specific error for a bad certificate", async () => {
   await using first = await Node.open({ listenClientUrl: URL, listenPeerUrl: URL, tls: certs.member });
   const port = await freeBlock(1);
   const listenPeerUrl = `wss://127.0.0.1:${port}`;
@@ -146,7 +146,7 @@ test("a member joins, and a client is told by name what its certificate lacks", 
   expect((await client.get("a")).kvs[0]!.text()).toBe("1");
 });
 
-describe("what cannot be meant is refused before anything begins", () => {
+describe("contradictory TLS options are rejected at startup", () => {
   test.each<[string, () => NodeOptions, RegExp]>([
     ["a certificate for a plain address", () => ({ listenClientUrl: "ws://127.0.0.1:0", tls: certs.member }), /wss:/],
     ["a secure address without a certificate", () => ({ listenClientUrl: URL }), /certFile/],
@@ -176,7 +176,7 @@ describe("what cannot be meant is refused before anything begins", () => {
   });
 });
 
-test("beyond this machine, certificates stand in for --insecure and the secret", async () => {
+test("off loopback, certificates replace --insecure and the secret", async () => {
   const everywhere = { listenClientUrl: "wss://0.0.0.0:0", listenPeerUrl: "wss://0.0.0.0:0" };
   await using node = await Node.open({ ...everywhere, tls: certs.member });
   expect(node.clientUrl).toMatch(/^wss:/);

@@ -1,4 +1,7 @@
-/** The small cases, by name. `npm test` runs those with a number of worlds, and `npm run test:model` any of them. */
+/**
+ * The model checking cases, by name. `npm test` runs those with a number of worlds, and `npm run test:model` any of
+ * them.
+ */
 import type { Budget as ClientsBudget } from "./client-sessions.ts";
 import type { Options as FirstStartOptions } from "./first-start.ts";
 import type { Budget as LeasesBudget } from "./leases.ts";
@@ -8,13 +11,16 @@ import { RAFT_CASES } from "./raft-cases.ts";
 import type { Model } from "./search.ts";
 
 export interface Case {
-  /** The part that makes the promises, then what may happen: "client-sessions/forget". */
+  /** The component under test, then the scenario: "client-sessions/forget". */
   readonly name: string;
   /** The events and how often each may happen, in words. */
   readonly what: string;
-  /** Begins anew with each call. */
+  /** Creates a new model on each call. */
   readonly model: () => Model | Promise<Model>;
-  /** How many different worlds the complete case has. A test fails if there are fewer. Undefined: the case is too large to be completed. */
+  /**
+   * The number of distinct worlds (global states) in the complete case. A test fails if there are fewer. Undefined if
+   * the case is too large to complete.
+   */
   readonly worlds: number | undefined;
   /** Takes minutes, so only `npm run test:all` runs it. */
   readonly long?: boolean;

@@ -2,10 +2,12 @@ import { expect, test } from "vitest";
 import type { Case } from "./cases.ts";
 import { search } from "./search.ts";
 
-/** The largest case takes two minutes of processor time. The bound only ends a hang. */
+/** The largest case takes two minutes of CPU time. The timeout only catches hangs. */
 const TIMEOUT_MS = 900_000;
 
-/** One test for each case: every order of events keeps all promises, and no fewer worlds are seen than before. */
+/**
+ * One test per case: every interleaving preserves all invariants, and the search visits no fewer worlds than before.
+ */
 export function checkAll(cases: readonly Case[]): void {
   for (const { name, what, model, worlds } of cases) {
     test(

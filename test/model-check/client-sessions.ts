@@ -1,6 +1,7 @@
 /**
- * Does each numbered write apply once? A client writes through two members of a cluster. Its calls run in the real client, wait in the real
- * table of proposals, and apply in the real machine. The model has the log, the leader, and the messages between the members.
+ * Model checking of exactly-once writes (client sessions, thesis 6.3). A client writes through two members. The client,
+ * the proposal table and the state machine are real code. The log, the leader and the messages between members are
+ * modelled.
  */
 import { createHash } from "node:crypto";
 import { StoreError } from "../../src/base/errors.ts";
@@ -44,13 +45,13 @@ interface FromClient {
   readonly ended: readonly { readonly call: number; readonly told: Told }[];
 }
 
-/** The client waits at most this long before it sends a call again. */
+/** The client's maximum backoff before a retry. */
 const PAUSE_MS = 1_000;
 
 class LiveClient implements Live<ToClient, FromClient> {
   readonly #clock = new VirtualClock();
   #client!: Client;
-  /** The calls under way are in functions that nobody can look into, so remember what they were told. */
+  /** The state of the calls in flight is hidden in closures, so record their inputs. */
   #told: string[] = [];
   readonly #waiting = new Map<number, (answer: Answer) => void>();
   readonly #given = new Map<number, AbortController>();
@@ -144,7 +145,7 @@ const HEADER = { clusterId: clusterId(1n), memberId: memberId(1), revision: revi
 const nameOf = (input: ToClient): string =>
   input.kind === "answer" ? `${input.call}: ${textOf(input.answer)}` : `${input.kind} ${input.call}`;
 
-/** What matters to the client. */
+/** The part of a response that matters to the client. */
 function textOf(answer: Answer): string {
   if (answer instanceof StoreError) return `${answer.code} ${answer.outcome}`;
   if (!answer.outcome.ok) return textOf(answer.outcome.error);
@@ -212,7 +213,7 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
       case "restart":
         this.#proposals = new Proposals(++this.#incarnation);
     }
-    // Callers get their answers after the current work.
+    // Callers get their responses asynchronously.
     await new Promise(setImmediate);
     return { caller, offered: this.#offered, ended: this.#ended };
   }
@@ -248,7 +249,7 @@ const FIRST: Entry = { term: 1, data: new Uint8Array() };
 
 type ToMachine = Entry | "flush" | "restart";
 
-/** What the promises need to know of a state. */
+/** The part of a state that the invariants need. */
 interface View {
   readonly applied: number;
   /** The same on all members that have applied this entry. */
@@ -308,7 +309,7 @@ class LiveMachine implements Live<ToMachine, FromMachine> {
   }
 }
 
-/** Fields of the client sessions that do not tell what happens next. */
+/** Fields of the client sessions that do not affect future behaviour. */
 const COUNTS = ["_store", "_hash", "_hits", "_registrations"];
 
 function digest({ records }: MemoryState): string {
@@ -319,7 +320,7 @@ function digest({ records }: MemoryState): string {
 
 // -- the cluster -------------------------------------------------------------------------------------------------------
 
-/** How often each event may happen. Whatever these events lead to happens too, in any order. */
+/** How often each event may happen. Their consequences happen too, in any order. */
 export interface Budget {
   /** The first leader. The client begins with member 1. */
   readonly leader: 1 | 2;
@@ -327,21 +328,21 @@ export interface Budget {
   readonly writes: number;
   /** The client gives up a call. */
   readonly giveUp?: number;
-  /** The client's program starts again. */
+  /** The client's process restarts. */
   readonly newClient?: number;
   /** An attempt loses its connection. */
   readonly cut?: number;
-  /** A member has no more time for its callers. */
+  /** A member's pending calls time out. */
   readonly late?: number;
   /** A member becomes the leader of the next term, with some of the entries that are not committed. */
   readonly elect?: number;
-  /** The leader finds all clients silent. */
+  /** The leader expires all client sessions. */
   readonly forget?: number;
-  /** A member saves its state. */
+  /** A member flushes its state. */
   readonly flush?: number;
-  /** A follower starts again, with what it has saved. */
+  /** A follower restarts from its flushed state. */
   readonly restart?: number;
-  /** A follower gets the leader's state instead of the entries that it has not applied. */
+  /** A follower gets the leader's snapshot instead of the entries that it has not applied. */
   readonly snapshot?: number;
 }
 
@@ -361,11 +362,11 @@ type Kind = (typeof KINDS)[number];
 const [WRITE, GIVE_UP, NEW_CLIENT, CUT, LATE, ELECT, FORGET, FLUSH, RESTART, SNAPSHOT] = [
   0, 1, 2, 3, 4, 5, 6, 7, 8, 9,
 ] as const;
-/** What happens without a budget. */
+/** The events without a budget. */
 const [DELIVER, COMMIT, APPLY, LEARN] = [10, 11, 12, 13] as const;
 const MEMBERS = [1, 2] as const;
 
-/** A command on its way to a leader. */
+/** A command in flight to a leader. */
 interface Packet {
   readonly from: number;
   readonly to: number;
@@ -373,7 +374,7 @@ interface Packet {
   readonly data: Uint8Array;
 }
 
-// Where things are in a world. Each member has two numbers from `OF_MEMBERS` on. Then come the calls, and the packets.
+// The layout of a world. Each member has two numbers from `OF_MEMBERS` on. Then come the calls, and the packets.
 const [USED, CLIENT, LOG, TOLD, OF_MEMBERS] = [0, 1, 2, 3, 4];
 const [MACHINE, CALLERS] = [0, 1];
 const CALLS = OF_MEMBERS + 2 * MEMBERS.length;
@@ -537,12 +538,12 @@ export class ClientSessionsModel implements Model {
     // What is committed matters only to the next leader.
     if (!this.#has(world, "elect")) world[LOG] = this.#logs.commit(world[LOG]!);
     world.push(...world.splice(this.#packets).sort((a, b) => a - b));
-    // An event that has changed nothing only takes away from the budget.
+    // An event that changes nothing would only use up budget.
     const isSame = world.length === before.length && world.every((part, i) => i === USED || part === before[i]);
     return isSame ? undefined : world;
   }
 
-  /** The event may happen once more. */
+  /** Whether the event has budget left. */
   #has(world: World, kind: Kind): boolean {
     return used(world, KINDS.indexOf(kind)) < (this.#budget[kind] ?? 0);
   }
@@ -582,7 +583,7 @@ export class ClientSessionsModel implements Model {
   }
 
   #replace(world: number[], member: number): void {
-    // The leader saves its state, and the member opens what was saved.
+    // The leader flushes its state, and the member opens that state.
     world[at(member, MACHINE)] = world[at(this.#logs.leader(world[LOG]!), MACHINE)]!;
     this.#toMachine(world, member, "flush", "flush");
     const { applied: index } = this.#toMachine(world, member, "restart", "restart").view;
@@ -603,7 +604,7 @@ export class ClientSessionsModel implements Model {
     if (this.#leader(world, from) !== to) this.#offerAgain(world, from);
   }
 
-  /** Whom the member takes for the leader. */
+  /** The leader as the member knows it. */
   #leader(world: World, member: number): number {
     return this.#logs.known(world[LOG]!, member).leader;
   }
@@ -620,7 +621,7 @@ export class ClientSessionsModel implements Model {
     this.#answer(world, member, this.#toCallers(world, member, name, input));
   }
 
-  /** Looks at a member that has applied something. */
+  /** Checks the invariants after a member has applied something. */
   #judge(world: World, member: number): void {
     const { applied, writes, content } = this.#view(world, member);
     writes.forEach((count, i) => {
@@ -700,7 +701,10 @@ const used = (world: World, kind: number): number => (world[USED]! >> (3 * kind)
 const tell = (world: number[], call: number, how: Told): void =>
   void (world[TOLD]! |= (1 + TOLDS.indexOf(how)) << (3 * call));
 const told = (world: World, call: number): number => (world[TOLD]! >> (3 * call)) & 7;
-/** A caller that waits at a member. Each start of a member has its own 2^32 numbers, and ends the callers of the start before. */
+/**
+ * Identifies a caller that waits at a member. Each start of a member has its own 2^32 numbers, and fails the callers of
+ * the previous start.
+ */
 const codeOf = (member: number, caller: number): number => member + 4 * (caller % 2 ** 32);
 
 function show({ data }: Entry): string {

@@ -1,7 +1,8 @@
 /**
- * Does a member that has lost its data stay out, and does a cluster begin only once? Members start with empty directories, ask each other,
- * are killed, lose their data, and get replaced. What a new member decides, and what members remember of each other, is real code. The
- * model has the directories, the connections, and a log of changes that needs a majority.
+ * Model checking of bootstrap: a member that has lost its data stays out, and a cluster bootstraps only once. Members
+ * start with empty directories, query each other, are killed, lose their data, and are replaced. A new member's
+ * decision and what members remember of each other are real code. The directories, the connections, and a log of
+ * changes that needs a quorum are modelled.
  */
 import { createHmac } from "node:crypto";
 import { type ErrorCode, StoreError } from "../../src/base/errors.ts";
@@ -86,7 +87,7 @@ interface Directory {
   readonly clusterId: ClusterId;
   /** Counts the directories of this machine. */
   readonly life: number;
-  /** How many entries of the log it has. -1 for a member that joins: it does not even have the founders' configuration. */
+  /** How many log entries it has. -1 for a joining member, which does not even have the initial configuration. */
   readonly has: number;
   readonly members: readonly Member[];
   readonly seenMembers: readonly MemberId[];
@@ -105,14 +106,14 @@ interface Check {
 }
 
 interface Machine {
-  /** "checks": asks the others. "begins": may create its directory. */
+  /** "checks": queries its peers. "begins": may create its directory. */
   readonly phase: "off" | "checks" | "begins" | "runs";
   readonly lives: number;
   readonly directory: Directory | undefined;
   readonly check: Check | undefined;
 }
 
-/** Different machines have different names. The state of the `FirstStart` tells everything about its first state. */
+/** A unique name for each machine state. The state of the `FirstStart` determines its initial state. */
 function nameOfMachine({ phase, lives, directory, check }: Machine): string {
   const name = check === undefined ? "" : `${check.state} ${check.asks} ${check.isWarned}`;
   if (directory === undefined) return `${phase} ${lives} ${name}`;
@@ -131,15 +132,16 @@ interface Entry {
 // -- the search --------------------------------------------------------------------------------------------------------
 
 export interface Options {
-  /** The members that begin the cluster. */
+  /** The number of initial members. */
   readonly founders: number;
   /** Another machine can join the cluster. */
   readonly joins?: boolean;
   /** It has joined already. Either all members run, or only this one, and the founders have lost their data. */
   readonly isGrown?: "whole" | "alone";
   /**
-   * Members that never had data need not wait for the others (`skipWaitForPeers`). That is safe only if the missing ones are lost for good:
-   * with three founders, the search finds a member that was just late, then loses its data, and begins again.
+   * Members that never had data need not wait for the others (`skipWaitForPeers`). That is safe only if the missing
+   * ones are permanently lost: with three founders, the search finds a member that was just late, then loses its data,
+   * and bootstraps again.
    */
   readonly skipsWait?: boolean;
   readonly budget: Budget;
@@ -150,7 +152,7 @@ export interface Budget {
   readonly kill?: number;
   /** A member is killed, and its directory is gone. */
   readonly lose?: number;
-  /** A connection ends when only one side takes it for complete. */
+  /** A connection closes when only one side has completed the handshake. */
   readonly cut?: number;
   readonly write?: number;
   readonly remove?: number;
@@ -159,14 +161,14 @@ export interface Budget {
 
 const KINDS = ["kill", "lose", "cut", "write", "remove", "add"] as const;
 const [KILL, LOSE, CUT, WRITE, REMOVE, ADD] = KINDS.keys() as unknown as number[];
-/** What happens without a budget. */
+/** The events without a budget. */
 const [START, CONNECT, ANSWER, CREATE, CATCH_UP, PUBLISH, REMIND, SKIP] = [6, 7, 8, 9, 10, 11, 12, 13] as const;
 
 const NAMES = ["A", "B", "C", "D"];
 const urlOf = (machine: number): string => `ws://${NAMES[machine]}:7401`;
 const machineAt = (urls: readonly string[]): number => NAMES.findIndex((_, i) => urls.includes(urlOf(i)));
 
-/** The first state of a founder. `life` makes its random numbers. */
+/** The initial state of a founder. `life` seeds its random numbers. */
 function founding(founders: number, machine: number, life: number): InitialState {
   const members = NAMES.slice(0, founders).map((name, i) => ({ name, peerUrl: urlOf(i) }));
   const bootstrap = { kind: "static", clusterToken: "small", members } as const;
@@ -183,10 +185,10 @@ const PAIRS = [
   [1, 2],
 ] as const;
 
-/** Where things are in a world. */
+/** The layout of a world. */
 const [LOG, USED, LINKS, MACHINES] = [0, 1, 2, 3];
 
-/** Three founders begin, and D joins them. */
+/** Three founders bootstrap, and D joins them. */
 const GROWN: readonly (readonly [kind: number, machine: number, argument?: number])[] = [
   ...[0, 1, 2].map((i) => [START, i] as const),
   ...PAIRS.map(([i, j]) => [CONNECT, i, j * 4] as const),
@@ -349,7 +351,7 @@ export class FirstStartModel implements Model {
     return world.every((part, at) => at === USED || part === before[at]) ? undefined : world;
   }
 
-  /** The event may happen once more. */
+  /** Whether the event has budget left. */
   #has(world: World, kind: number): boolean {
     return this.#used(world, kind) < (this.#o.budget[KINDS[kind]!] ?? 0);
   }
@@ -432,7 +434,7 @@ export class FirstStartModel implements Model {
 
   // -- connections ---------------------------------------------------------------------------------------------------
 
-  /** Member i dials member j. `how`: 0 both take the connection for complete, 1 only i does, 2 only j does. */
+  /** Member i dials member j. `how`: 0 both complete the handshake, 1 only i does, 2 only j does. */
   #connect(world: number[], all: Machine[], i: number, j: number, how: number): void {
     const [from, to] = [this.#identityOf(all[i]!), this.#identityOf(all[j]!)];
     const target = this.#peersOf(world, all[i]!).find(({ urls }) => urls.includes(urlOf(j)));
@@ -465,17 +467,17 @@ export class FirstStartModel implements Model {
     world[LINKS]! |= linkOf(i, j);
   }
 
-  /** Whether member j refuses member i, which takes it for `target`. */
+  /** The error with which member j rejects member i, which expects to reach `target`. */
   #refusalOf(world: World, all: Machine[], i: number, j: number, target: MemberId): ErrorCode | undefined {
     const [from, to] = [this.#identityOf(all[i]!), this.#identityOf(all[j]!)];
     if (from.clusterId !== to.clusterId) return "CLUSTER_MISMATCH";
     if (target !== to.id) return "MEMBER_MISMATCH";
     if (this.#peersOf(world, all[j]!).some(({ id }) => id === from.id)) return undefined;
     const { directory } = all[j]!;
-    // A member without data listens to every member that has some (`onUnknown` in BootstrapCheck).
+    // A member without data accepts every member that has data (`onUnknown` in BootstrapCheck).
     if (directory === undefined) return all[i]!.directory === undefined ? "MEMBER_NOT_FOUND" : undefined;
     if (this.#entry(world, directory)?.removed.includes(from.id) !== true) return "MEMBER_NOT_FOUND";
-    // A removed member hears the hello, and then that it was removed.
+    // A removed member receives the hello, and then learns that it was removed.
     this.#hear(world, all, i, to.id, j);
     if (all[i]!.phase === "runs") all[i] = { ...all[i]!, phase: "off" };
     return "MEMBER_REMOVED";
@@ -501,7 +503,7 @@ export class FirstStartModel implements Model {
     return { holdsData: directory !== undefined, seenMembers: directory?.seenMembers ?? [], clusterId: NO_CLUSTER };
   }
 
-  /** Member i hears what member j remembers. */
+  /** Member i receives what member j remembers. */
   #hear(
     world: World,
     all: Machine[],
@@ -521,7 +523,7 @@ export class FirstStartModel implements Model {
 
   // -- the log -------------------------------------------------------------------------------------------------------
 
-  /** The member has a majority that has no more entries than itself. */
+  /** Whether the member has a quorum whose logs are no longer than its own. */
   #leads(world: World, all: readonly Machine[], i: number): boolean {
     return this.#quorum(world, all, i) !== undefined;
   }
@@ -555,7 +557,7 @@ export class FirstStartModel implements Model {
     world[LOG] = this.#log([...log, { members, removed }]);
   }
 
-  /** A removed member ends once it knows. */
+  /** A removed member stops once it learns of its removal. */
   #stopRemoved(world: number[], all: Machine[]): void {
     for (const [i, { phase, directory }] of all.entries()) {
       if (phase !== "runs" || this.#entry(world, directory!)?.removed.includes(directory!.id) !== true) continue;
@@ -565,7 +567,7 @@ export class FirstStartModel implements Model {
   }
 
   #judge(world: World, all: readonly Machine[]): void {
-    // With the data of a majority, committed entries may be gone.
+    // If a quorum has lost its data, committed entries may be gone.
     if (2 * this.#used(world, LOSE!) >= all.length) return;
     const last = this.#logs.all[world[LOG]!]!.length - 1;
     for (const [i, { directory }] of all.entries()) {

@@ -1,6 +1,7 @@
 /**
- * Does a lease live for its whole time after each renewal, and does it end when nobody renews it? Two members keep leases with the real
- * keeper, over the real machine. The model has the log, the leader, the time, and the holder of one lease.
+ * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
+ * the real `LeaseExpirer` on the real state machine. The log, the leader, time and the holder of one lease are
+ * modelled.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { StoreError } from "../../src/base/errors.ts";
@@ -36,9 +37,9 @@ const FIRST: readonly Uint8Array[] = [
 
 // -- a member ----------------------------------------------------------------------------------------------------------
 
-/** Where a member is when something happens to it. */
+/** A member's context when it gets an input. */
 interface Moment {
-  /** Since the input before. */
+  /** The time since the previous input. */
   readonly seconds: number;
   /** The index of its next entry, if it leads. */
   readonly next: number;
@@ -51,7 +52,7 @@ type Input =
   | { readonly kind: "apply"; readonly entry: Entry; readonly isNewTerm: boolean }
   /** The holder asks it to renew the lease. */
   | { readonly kind: "renew"; readonly number: number }
-  /** A majority answers all its reads so far. The answers arrive now or later. */
+  /** A quorum confirms all its reads so far. The responses arrive now or later. */
   | { readonly kind: "answer"; readonly index: number; readonly committed: readonly Entry[] | undefined }
   | { readonly kind: "hear"; readonly committed: readonly Entry[] }
   | { readonly kind: "restart" };
@@ -59,7 +60,7 @@ type Input =
 interface Output {
   /** What it adds to its log. */
   readonly proposed: readonly Uint8Array[];
-  /** Renewals that are over, and whether the lease has its whole time again. */
+  /** Completed renewals, and whether each reset the TTL. */
   readonly renewals: readonly { readonly number: number; readonly isDone: boolean }[];
   readonly view: View;
 }
@@ -68,15 +69,15 @@ interface View {
   readonly applied: number;
   readonly lives: boolean;
   readonly hasKey: boolean;
-  /** A renewal is under way. */
+  /** A renewal is in flight. */
   readonly isAwaited: boolean;
-  /** A majority has not answered all its reads. */
+  /** Some of its reads are not yet confirmed by a quorum. */
   readonly asks: boolean;
-  /** Answers to its reads are on their way. */
+  /** Responses to its reads are in flight. */
   readonly hears: boolean;
 }
 
-/** Timers run only when the model says so, and so late as it wants. */
+/** Timers run only when the model says so, and arbitrarily late. */
 class TurnClock implements Clock {
   time = EPOCH;
   #timers: { readonly at: number; readonly callback: () => void }[] = [];
@@ -126,7 +127,7 @@ class TurnClock implements Clock {
   }
 }
 
-/** Which renewal a read belongs to. The keeper's own reads have no name. */
+/** The renewal that a read belongs to. The expirer's own reads have no name. */
 const RENEWAL = new AsyncLocalStorage<string>();
 
 /** A member without its Raft core. It proposes, reads and applies in the order in which `Replica` does. */
@@ -142,12 +143,12 @@ class Member implements Live<Input & Moment, Output> {
   /** By index. */
   #committed: RaftEntry[] = [];
   #keeper!: LeaseExpirer;
-  /** The reads under way, and the functions that wait for them. */
+  /** The reads in flight, and the functions that wait for them. */
   #asked: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
   readonly #askers = new Set<{ readonly name: string; readonly round: number }>();
-  /** How often it has asked. */
+  /** How many read rounds it has started. */
   #rounds = 0;
-  /** The renewals under way, each with its number and the time of its arrival. */
+  /** The renewals in flight, each with its number and arrival time. */
   readonly #holders = new Set<string>();
   #crash: unknown;
   #moment: Moment = { seconds: 0, next: 0 };
@@ -236,7 +237,7 @@ class Member implements Live<Input & Moment, Output> {
     return `${this.#machine.applied.index} ${this.#machine.stateHash} ${relative}`;
   }
 
-  /** As the replica does every 100 ms. A read that is not answered by now is asked again. */
+  /** As the replica does every 100 ms. A read without a response by now is retried. */
   #expire(): void {
     const now = this.#clock.time;
     this.#reads.expire(now);
@@ -358,8 +359,8 @@ class Member implements Live<Input & Moment, Output> {
 }
 
 /**
- * Fields that do not tell what happens next: the keeper's options, what the state hash covers, counts, and the numbers of calls, which
- * follow from their places in the log.
+ * Fields that do not affect future behaviour: the expirer's options, what the state hash covers, counters, and request
+ * ids, which follow from their log positions.
  */
 const WITHOUT = [
   "_o_",
@@ -382,29 +383,33 @@ const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
 
 // -- the cluster -------------------------------------------------------------------------------------------------------
 
-/** How often each event may happen. Whatever these events lead to happens too, in any order. */
+/** How often each event may happen. Their consequences happen too, in any order. */
 export interface Budget {
   readonly seconds: number;
-  /** This many seconds pass while something is under way. In all others, whatever can happen happens before the second is over. */
+  /**
+   * This many seconds pass while something is in flight. In all others, everything that can happen does so within the
+   * second.
+   */
   readonly late?: number;
-  /** This many seconds are missed by the clock of a leader. */
+  /** A leader's clock loses this many seconds. */
   readonly slow?: number;
-  /** The holder asks a leader to renew the lease. It may ask one that does not know yet that another member leads. */
+  /** The holder asks a leader to renew the lease. It may be a deposed leader that does not know it yet. */
   readonly renew?: number;
   /** A member becomes the leader of the next term. It has some of the entries that are not committed, and has applied some of the others. */
   readonly elect?: number;
-  /** In this many elections, the new leader has just started again. */
+  /** In this many elections, the new leader has just restarted. */
   readonly restart?: number;
 }
 
 const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart"] as const;
 type Kind = (typeof KINDS)[number];
 const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART] = [0, 1, 2, 3, 4, 5] as const;
-/** What happens without a budget. */
+/** The events without a budget. */
 const [TURN, COMMIT, APPLY, LEARN, ANSWER, HEAR, END] = [6, 7, 8, 9, 10, 11, 12] as const;
 const MEMBERS = [1, 2] as const;
 
-// Where things are in a world. Times are in seconds. `ENDED` is 0 while the lease lives. From `BEGUN` on, nobody has renewed the lease.
+// The layout of a world. Times are in seconds. `ENDED` is 0 while the lease lives. The lease has not been renewed since
+// `BEGUN`.
 const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6];
 /** Each member has a state, the time when its timers last ran, the seconds that its clock has missed, and its clock's last time. */
 const [STATE, TURNED, MISSED, CLOCK] = [0, 1, 2, 3];
@@ -622,7 +627,7 @@ export class LeasesModel implements Model {
   #answer(world: number[], member: number): void {
     const index = this.#logs.commitOf(world[LOG]!, member);
     const { name, committed } = this.#committed(world, member);
-    // If no other member can lead meanwhile, the answers arrive at once.
+    // If no other member can be elected meanwhile, the responses arrive at once.
     const isHeard = !this.#has(world, "elect");
     this.#take(world, member, `answer ${index} ${isHeard ? name : ""}`, () => ({
       ...{ kind: "answer", index },
@@ -656,7 +661,7 @@ export class LeasesModel implements Model {
   }
 
   #take(world: number[], member: number, name: string, input: () => Input): void {
-    // A follower does not look at the time.
+    // A follower does not read the clock.
     const leads = this.#leads(world, member);
     const clock = leads ? world[NOW]! - world[at(member, MISSED)]! : world[at(member, CLOCK)]!;
     const moment = {
@@ -683,7 +688,7 @@ export class LeasesModel implements Model {
       throw new Error(`lease-early: the lease has ended after ${ended} s, and was promised for ${world[PROMISED]} s`);
   }
 
-  /** Whatever could happen has happened. */
+  /** The liveness check, once nothing more can happen. */
   #end(world: World): void {
     const leader = this.#logs.leader(world[LOG]!);
     const seconds = world[NOW]! - world[BEGUN]! - world[at(leader, MISSED)]!;
@@ -691,7 +696,7 @@ export class LeasesModel implements Model {
       throw new Error(`lease-stays: the lease still lives, ${seconds} s after its last renewal`);
   }
 
-  /** The member leads, or believes so, or has an answer for the holder. */
+  /** The member leads, or believes so, or owes the holder a response. */
   #matters(world: World, member: number): boolean {
     return this.#leads(world, member) || this.#view(world, member).isAwaited;
   }

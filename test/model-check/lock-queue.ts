@@ -1,6 +1,7 @@
 /**
- * Does one program at a time have a lock, and does everybody else get it in the end? Programs wait for a lock, hold it, give up, get no
- * answers, and end. They run the real code of a client's lock, or of the lock service of a member, and their requests go to a real state.
+ * Model checking of locks: mutual exclusion, and every waiter eventually acquires the lock. Programs wait for a lock,
+ * hold it, give up, lose responses, and exit. They run the real client lock or the real lock service, against a real
+ * state machine.
  */
 import { onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
@@ -25,13 +26,13 @@ import { envelopeOf, Member } from "../support/state.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
 import { type Model, Numbered, type World } from "./search.ts";
 
-/** Different requests have different names. */
+/** A request with a unique name. */
 interface Asked {
   readonly name: string;
   readonly request: Request;
 }
 
-/** Different answers have different names. */
+/** A response with a unique name. */
 interface Answer {
   readonly name: string;
   readonly answer: Response | StoreError;
@@ -46,7 +47,7 @@ interface Key {
   readonly created: number;
 }
 
-/** What the promises need to know of the state. */
+/** The part of the state that the invariants need. */
 interface Queue {
   /** The oldest key first. */
   readonly keys: readonly Key[];
@@ -113,7 +114,7 @@ class LiveStore implements Live<Request, FromStore> {
       return { kind: "leaseRevoke", revision: this.#member.machine.revision };
     }
     const result = this.#member.ask(request);
-    // The keys are decoded when somebody first looks at them.
+    // The keys are decoded lazily.
     return result.kind === "range" ? { ...result, kvs: result.kvs } : result;
   }
 
@@ -122,7 +123,7 @@ class LiveStore implements Live<Request, FromStore> {
   }
 }
 
-/** Programs have the leases from 1 on. This is the lease of somebody who has the lock at first. */
+/** The programs' leases start at 1. This is the lease of the initial holder. */
 const OTHER = 9;
 const TTL = 1_000;
 const keyOf = (lease: number): string => `q/${lease}`;
@@ -144,19 +145,21 @@ type ToProgram =
 
 /** What the search needs to know of a program. */
 interface View {
-  /** Requests without an answer. */
+  /** The requests in flight. */
   readonly calls: readonly { readonly id: number; readonly asked: Asked; readonly writes: boolean }[];
   readonly sent: number;
   readonly watches: readonly { readonly key: string; readonly from: number }[];
-  /** The token, from the moment when the program has the lock until it begins to unlock. Otherwise 0. */
+  /** The fencing token, from acquiring the lock until unlocking begins. Otherwise 0. */
   readonly token: number;
   /** What the program waits for. */
   readonly waitsFor: "lock" | "unlock" | undefined;
-  /** Set if the program did not get the lock: whether its lease may have it all the same. */
+  /**
+   * The outcome of the error, if the program did not get the lock. With "unknown", its lease may hold the lock anyway.
+   */
   readonly told: StoreError["outcome"] | undefined;
   /** The session lives, as far as the program knows. */
   readonly isAlive: boolean;
-  /** The program waits for a time limit too. */
+  /** The program also waits for a timeout. */
   readonly hasLimit: boolean;
 }
 
@@ -182,17 +185,17 @@ interface Watching {
 
 /** The code that the program runs. */
 interface Lock {
-  /** Resolves with the token, if the program has the lock now. */
+  /** Resolves with the fencing token if the program has the lock now. */
   take(how: "lock" | "tryLock", signal: AbortSignal): Promise<number | undefined>;
   unlock(): Promise<unknown>;
   readonly isAlive: boolean;
-  /** A request without an answer was applied. */
+  /** A request was applied although its response was lost. */
   applied?(request: Request, answer: Answer["answer"]): void;
   /** Everything that decides what happens next while the program waits for nothing. */
   state(): string;
 }
 
-/** Code pauses at most this long before it repeats a request. Such pauses are over at once. */
+/** The maximum backoff before a retry. Such waits end at once here. */
 const PAUSE_MS = 1_000;
 
 class LiveProgram implements Live<ToProgram, View> {
@@ -206,7 +209,7 @@ class LiveProgram implements Live<ToProgram, View> {
   #waitsFor: View["waitsFor"];
   #told: View["told"];
   #abort = new AbortController();
-  /** Functions that wait for something have a state that nobody can look into. So remember how they came there. */
+  /** The state of waiting functions is hidden in closures, so record the inputs that led there. */
   #way: string[] = [];
 
   constructor(lease: number) {
@@ -345,7 +348,7 @@ class LiveProgram implements Live<ToProgram, View> {
     let renewals = 0;
     const leases = new Leases({
       clock,
-      // The first renewal opens the session. No later one has an answer yet.
+      // The first renewal opens the session. Later ones get no response.
       send: async () => (renewals++ === 0 ? (renewed as never) : new Promise<never>(() => {})),
       pause: () => new Promise(() => {}),
     });
@@ -410,7 +413,7 @@ class LiveProgram implements Live<ToProgram, View> {
         const { result } = await queues.handle(lock, { ...call, signal });
         return result.kind === "lock" ? result.token : undefined;
       },
-      // The caller repeats its request until it has an answer.
+      // The caller retries until it gets a response.
       unlock: async () => {
         for (;;) {
           const error = await queues.handle(unlock, call).then(
@@ -454,7 +457,7 @@ export interface Options {
   readonly kind: "mutex" | "service";
   /** The lease of each program, from 1 on. Programs may share one. */
   readonly leases: readonly number[];
-  /** Somebody else has the lock at first, and ends at any time. */
+  /** Another client holds the lock at first, and may release it at any time. */
   readonly isTaken?: boolean;
   readonly budget: Budget;
 }
@@ -466,16 +469,16 @@ export interface Budget {
   /** A program takes the lock if it is free. */
   readonly tryLock?: number;
   readonly giveUp?: number;
-  /** A write has no answer, and may still be applied until the next write of the program is. */
+  /** A write gets no response, and may still be applied until the program's next write is. */
   readonly lose?: number;
-  /** An answer is late. */
+  /** A response is delayed. */
   readonly delay?: number;
-  /** A program waits until its next time limit is over. */
+  /** A program waits until its next timeout. */
   readonly pass?: number;
-  /** A program is cut off, or stands still, until its session is over. */
+  /** A program is partitioned or paused until its session expires. */
   readonly oversleep?: number;
   readonly kill?: number;
-  /** The history is compacted before a watch has told of a deletion. */
+  /** The history is compacted before a watch has reported a deletion. */
   readonly compact?: number;
 }
 
@@ -493,15 +496,15 @@ const TOLD: Readonly<Record<keyof Budget, string>> = {
 
 const KINDS = ["lock", "tryLock", "giveUp", "lose", "delay", "pass", "oversleep", "kill", "compact"] as const;
 const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT] = KINDS.keys() as unknown as number[];
-/** What happens without a budget. */
+/** The events without a budget. */
 const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [9, 10, 11, 12, 13] as const;
 
-/** An answer that is late, or a write whose program no longer waits for it. */
+/** A delayed response, or a write that its program no longer waits for. */
 type Packet =
   | { readonly program: number; readonly id: number; readonly answer: Answer }
   | { readonly program: number; readonly before: number; readonly asked: Asked };
 
-/** Where things are in a world. After the programs come the packets. */
+/** The layout of a world. The packets follow the programs. */
 const [STORE, HIGHEST, USED, PROGRAMS] = [0, 1, 2, 3];
 const NAMES = ["A", "B", "C"];
 
@@ -621,7 +624,7 @@ export class LockQueueModel implements Model {
     return world;
   }
 
-  /** The event may happen once more. */
+  /** Whether the event has budget left. */
   #has(world: World, kind: number): boolean {
     return ((world[USED]! >> (3 * kind)) & 7) < (this.#o.budget[KINDS[kind]!] ?? 0);
   }
@@ -646,7 +649,7 @@ export class LockQueueModel implements Model {
     return out.answer;
   }
 
-  /** Applies the request of a program. Its earlier writes cannot come any more. */
+  /** Applies a program's request. Its earlier writes can no longer arrive. */
   #request(world: number[], i: number, at: number): Answer {
     const { id, asked, writes } = this.#view(world, i).calls[at]!;
     if (writes) {
@@ -734,7 +737,7 @@ export class LockQueueModel implements Model {
     }
     for (const { lease, created } of keys) {
       const users = programs.filter(({ isAlive }, i) => isAlive && leases[i] === lease);
-      // The lease ends soon. So does that of a program that does not know whether it has the lock.
+      // The lease will expire soon. So will that of a program that does not know whether it has the lock.
       if (users.length === 0 || users.some(({ told }) => told === "unknown")) return;
       if (users.every(({ token, waitsFor }) => token !== created && waitsFor === undefined))
         throw new Error(`lock-free: nobody needs the key of lease ${lease}, and it stays in the queue`);
@@ -789,7 +792,7 @@ function deletionOf(key: string, at: number): Partial<WireWatchResponse> {
   };
 }
 
-/** A request as people would say it. */
+/** Describes a request in words. */
 function show(request: Request): string {
   switch (request.kind) {
     case "txn": {

@@ -1,7 +1,7 @@
 /**
- * The log of a cluster as the Raft core promises it: one leader in each term, who has all committed entries. The messages between the cores
- * are left out. A member may not know yet that another one leads, and may go on as the leader of an older term. Nothing that it adds then is
- * ever committed.
+ * An abstract Raft log with the core's guarantees: one leader per term, which has all committed entries. The messages
+ * between cores are not modelled. A deposed leader may continue in its old term, but nothing that it appends is ever
+ * committed.
  */
 import { Numbered } from "./search.ts";
 

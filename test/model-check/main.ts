@@ -1,9 +1,10 @@
 /**
- * Tries every order of events in a small case, and prints how far it gets. Exits with 1 if a promise breaks.
+ * Model checking: explores every interleaving of a small case, and prints its progress. Exits with 1 if an invariant is
+ * violated.
  *
  * usage: npm run test:model -- [CASE...] [--seconds S] [--worlds N]
  *   CASE         default: all cases that `npm test` runs
- *   --seconds S  processor time for each case (default: 3600)
+ *   --seconds S  CPU time for each case (default: 3600)
  *   --worlds N   stops a case after so many worlds. 100 million take about 10 GB (default: 100000000)
  */
 

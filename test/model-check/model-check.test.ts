@@ -1,4 +1,4 @@
-/** Every order of events on the small parts that make promises. */
+/** Model checking of the small components that provide guarantees. */
 import { CASES } from "./cases.ts";
 import { checkAll } from "./check.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Loads the module of a small case so that the private fields of quorate's classes are ordinary ones. A model can then see whether two
- * objects are in the same state (`print`).
+ * Loads a model's module with the private fields of quorate's classes turned into ordinary ones. A model can then
+ * compare the states of two objects (`print`).
  */
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -18,7 +18,7 @@ export function open<M>(file: string): Promise<M> {
   return module as Promise<M>;
 }
 
-/** Loads the module anew. `changed` replaces files of the project, for example to plant a bug. */
+/** Loads a fresh copy of the module. `changed` replaces files of the project, for example with a mutant. */
 export async function load<M>(file: string, changed: Sources = new Map()): Promise<M> {
   const { outputFiles } = await build({
     entryPoints: [join(import.meta.dirname, file)],

@@ -1,6 +1,6 @@
 /**
- * Parts of a small case that are real objects of quorate. What an input does to a part depends on the state of that part alone. So each
- * input runs once on each state, and a search looks the rest up.
+ * The parts of a model that are real quorate objects. An input's effect depends only on the part's state, so each
+ * transition runs once and is memoized.
  */
 import { isDeepStrictEqual } from "node:util";
 import { NumberMap } from "../../src/base/number-map.ts";
@@ -8,7 +8,7 @@ import { NumberMap } from "../../src/base/number-map.ts";
 /** Objects that take one input after another. */
 export interface Live<In, Out> {
   take(input: In): Out | Promise<Out>;
-  /** Two objects with the same text do the same from now on. */
+  /** Two objects with the same text behave the same from now on. */
   state(): string;
 }
 
@@ -21,12 +21,12 @@ export interface Step<Out> {
 interface State<In, Out> {
   /** The inputs that lead to the state. */
   readonly way: readonly In[];
-  /** An object in this state. The next input takes it, which saves the way. */
+  /** An object in this state. The next input consumes it, which saves a replay. */
   live: Live<In, Out> | undefined;
   readonly steps: Map<string, (Step<Out> | { readonly error: unknown }) & { readonly input: In }>;
 }
 
-/** How many other ways to a state a part remembers. */
+/** How many alternative paths to known states a part remembers. */
 const OTHERS_MAX = 10_000;
 
 export class Part<In, Out> {
@@ -50,8 +50,9 @@ export class Part<In, Out> {
   }
 
   /**
-   * Objects may come to one state in several ways. Gives inputs to objects that have come in another way than the first one, and returns how
-   * many did the same. Throws if one did not: `state()` then leaves something out, and the search may have missed something.
+   * Objects may reach a state by several paths. Replays inputs on objects that came by another path than the first, and
+   * returns how many behaved the same. Throws if one did not: `state()` then omits something, and the search may be
+   * incomplete.
    */
   async check(most: number): Promise<number> {
     const inputs = this.#others.flatMap(({ state, way }) => [...state.steps].map((step) => ({ way, step })));
@@ -96,7 +97,7 @@ export class Part<In, Out> {
   }
 }
 
-/** Runs `ask` again whenever a part has thrown a promise, and the promise is fulfilled. */
+/** Reruns `ask` each time a part throws a promise, once that promise is fulfilled. */
 export function whenKnown<T>(ask: () => T): T | Promise<T> {
   try {
     return ask();
@@ -106,10 +107,10 @@ export function whenKnown<T>(ask: () => T): T | Promise<T> {
   }
 }
 
-/** A number that a member gives to a call (replica/request-ids.ts). It only names the call. */
+/** Whether this is a request id (replica/request-ids.ts), whose value does not matter. */
 const isRef = (key: unknown): boolean => typeof key === "number" && key > 2 ** 32;
 
-/** Everything in an object, but functions, and fields whose names begin like one in `without`. */
+/** Serializes an object, except functions and fields whose names start with an entry of `without`. */
 export function print(value: unknown, without: readonly string[] = [], seen: unknown[] = []): string {
   if (typeof value === "function") return "f";
   if (typeof value !== "object" || value === null) return String(value);
@@ -117,7 +118,7 @@ export function print(value: unknown, without: readonly string[] = [], seen: unk
   if (at >= 0) return `@${at}`;
   seen.push(value);
   const each = (one: unknown): string => print(one, without, seen);
-  // Its arrays show what was there before.
+  // Its arrays contain stale data.
   if (value instanceof NumberMap)
     return each(
       new Map(

@@ -1,4 +1,4 @@
-/** The small cases of the Raft core. */
+/** The model checking cases of the Raft core. */
 import type { MemberId } from "../../src/base/ids.ts";
 import type { ConfChange, ConfChangeStep } from "../../src/raft/membership-types.ts";
 import type { Sources } from "../support/mutate.ts";

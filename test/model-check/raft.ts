@@ -1,10 +1,10 @@
 /**
- * The Raft core in the small. A member is a core with the plain host of test/unit/raft/group.ts around it: a disk, writes under way, entries to
- * apply.
+ * Model checking of the Raft core. A member is a core in the plain host of test/unit/raft/group.ts: a disk, writes in
+ * flight, and entries to apply.
  *
- * What an event does to a member depends on that member alone. So each event runs once on each state of a member, and is looked up from then
- * on. A world is a list of numbers: the budget that is used, what has happened so far, who is cut off, the states of the members, then the
- * messages on their way.
+ * An event's effect depends only on the member's state, so each transition runs once and is memoized. A world is a list
+ * of numbers: the used budget, the history so far, the partitioned member, the members' states, and the messages in
+ * flight.
  */
 import type { MemberId } from "../../src/base/ids.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -19,26 +19,26 @@ import { type Model, Numbered, type World } from "./search.ts";
 
 /** These events happen at most as often as the budget of the case says. */
 const LIMITED = [
-  /** Nobody has heard from a leader for an election timeout, and one member asks for pre-votes. */
+  /** The election timeout has passed everywhere, and one member starts a pre-vote. */
   "campaign",
-  /** A tick of a leader's clock: heartbeats, and at every second one the check that a quorum answers. */
+  /** A tick of a leader's clock: heartbeats, and CheckQuorum on every second one. */
   "tick",
   "propose",
   "read",
-  /** A member loses power, with some of the writes under way, and starts again. */
+  /** A member loses power, with some of its writes in flight, and restarts. */
   "crash",
   /** A message arrives, and will arrive again. */
   "duplicate",
   "transfer",
-  /** A leader hears that a member cannot be reached. */
+  /** A leader gets a report that a member is unreachable. */
   "unreachable",
   /** A leader proposes one of the case's changes of the configuration. */
   "change",
-  /** A member saves its state and drops the log up to there. */
+  /** A member flushes its state and compacts the log up to there. */
   "release",
-  /** No message to or from one member passes, or all pass again. */
+  /** One member is partitioned, or the partition heals. */
   "cut",
-  /** In a calm case: the next message comes at any later time instead, or a member's disk and state machine take their time. */
+  /** In a calm case: the next message is delayed arbitrarily, or a member's disk and state machine are slow. */
   "delay",
 ] as const;
 /** What disks, state machines and the network do: always possible, and free. */
@@ -59,21 +59,24 @@ export interface RaftCase {
   /** Begins without a leader. Default: member 1 leads, and all is quiet. */
   readonly fresh?: boolean;
   /**
-   * For long stories: what is under way ends in order, before anything else happens but crashes, cuts and reads. Only delays disturb that.
-   * Default: in any order.
+   * For long traces: work in flight completes in order before any other event except crashes, partitions and reads.
+   * Only delays disturb that. Default: any order.
    */
   readonly calm?: boolean;
-  /** Messages on one connection may overtake each other. Default: they arrive in order, or are lost. */
+  /** Messages on one connection may be reordered. Default: they arrive in order, or are lost. */
   readonly anyOrder?: boolean;
   /** Members apply entries some time after they know of them. Default: at once. */
   readonly lateApply?: boolean;
   /** Leaders hold back appends as the driver does. */
   readonly holds?: boolean;
-  /** Writes that may be under way at once. Default: 1, as in the driver. */
+  /** The maximum writes in flight. Default: 1, as in the driver. */
   readonly writesMax?: number;
 }
 
-/** Where things are in a world. The members come from `FIRST` on, then the messages, and last the delayed messages, as negative numbers. */
+/**
+ * The layout of a world. The members come from `FIRST` on, then the messages, and last the delayed messages, as
+ * negative numbers.
+ */
 const USED = 0;
 const PAST = 1;
 const APART = 2;
@@ -86,7 +89,10 @@ const usedOf = (world: World, kind: number): number => (world[USED]! >> (2 * kin
 /** The number of a message, which may be delayed. */
 const numberOf = (message: number): number => (message < 0 ? ~message : message);
 
-/** What the promises need to know of a member. `log` and `disk` have one character for each entry from `base` and `diskBase` on. */
+/**
+ * The part of a member that the invariants need. `log` and `disk` have one character for each entry from `base` and
+ * `diskBase` on.
+ */
 interface View {
   readonly leads: boolean;
   readonly follows: boolean;
@@ -116,21 +122,21 @@ interface Member {
 interface Step {
   readonly next: number;
   readonly out: readonly number[];
-  /** Reads that may be answered now. */
+  /** Reads that may be served now. */
   readonly reads: readonly { readonly ref: number; readonly index: number }[];
-  /** Nothing has changed that a promise is about. */
+  /** Nothing that an invariant covers has changed. */
   readonly plain: boolean;
   readonly broken: string | undefined;
 }
 
-/** A message on its way. */
+/** A message in flight. */
 interface Letter {
   readonly from: number;
   readonly to: number;
   /** Messages with the same number share a connection. */
   readonly link: number;
   readonly packet: Packet;
-  /** Instead of the message, the news for the sender of a snapshot that it has arrived. */
+  /** Instead of the message: the report to a snapshot's sender that it has arrived. */
   readonly ended: boolean;
 }
 
@@ -142,11 +148,11 @@ interface Past {
   readonly committedIn: string;
   /** The state at each index. */
   readonly states: readonly string[];
-  /** For each read: what was committed when it was asked for. */
+  /** For each read: the commit index when it was requested. */
   readonly floors: readonly number[];
 }
 
-/** Holds one member to what it must keep alone, and notes what it sends. The search compares the members. */
+/** Checks one member's local invariants, and records what it sends. The search checks those between members. */
 class Ear extends Oracle {
   readonly sentNow: { readonly to: MemberId; readonly message: Message }[] = [];
 
@@ -203,7 +209,7 @@ interface OpenRaft {
   };
 }
 
-/** Numbers that only name things begin anew, so that equal states look equal. */
+/** Renumbers pure identifiers, so that equivalent states compare equal. */
 function tidy(node: SimNode): void {
   const { writes, peers } = (node.raft as unknown as OpenRaft)._core_raft;
   writes._lastSeq_inflight_writes = writes._inFlight_inflight_writes.length;
@@ -226,7 +232,7 @@ export class RaftModel implements Model {
   readonly #o: RaftCase;
   readonly #count: number;
   readonly #ear = new Ear();
-  /** The engine for all members: for each step it gets the one member that something happens to. */
+  /** The engine for all members. Each step loads the one affected member into it. */
   readonly #group: Group;
   readonly #members = new Numbered<Member>();
   readonly #letters = new Numbered<Letter>();
@@ -498,7 +504,7 @@ export class RaftModel implements Model {
     const link = arrives && world[arg]! >= 0 ? this.#letterAt(world, arg).link : -1;
     for (let i = rest; i < world.length; i++) {
       const letter = this.#letterAt(world, i);
-      // What was on its way to a process that has ended is lost. What a message on the same connection has overtaken is lost too.
+      // Messages in flight to a crashed process are lost. So are those overtaken on the same connection.
       if (kind === "crash" && letter.to === n + 1) continue;
       if (arrives && (i === arg ? kind === "receive" : i < arg && letter.link === link)) continue;
       next.push(world[i]!);
@@ -544,7 +550,7 @@ export class RaftModel implements Model {
     return this.#entries.all[log.charCodeAt(at)]!.term;
   }
 
-  /** Compares the member that has changed with the others and with the past. Returns the new past. */
+  /** Checks the changed member against the others and the history. Returns the new history. */
   #judge(world: World, n: number, before: View, restarted: boolean, read: number, reads: Step["reads"]): number {
     const views = Array.from({ length: this.#count }, (_, i) => this.#members.all[world[FIRST + i]!]!.view);
     const now = views[n]!;

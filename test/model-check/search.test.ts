@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { type Model, search } from "./search.ts";
 
-/** Two counters up to 3, that one event raises each. They must never be 2 and 3. */
+/** Two counters up to 3, each incremented by one event. They must never be 2 and 3. */
 const counters = (allowed: boolean): Model => ({
   start: [0, 0],
   events: (world) => world.flatMap((count, i) => (count < 3 ? [i] : [])),
@@ -13,17 +13,17 @@ const counters = (allowed: boolean): Model => ({
   tell: (world, event) => `${event === 0 ? "left" : "right"} leaves ${world[event]}`,
 });
 
-test("a search sees every world once", async () => {
+test("visits every world once", async () => {
   expect(await search(counters(true))).toMatchObject({ complete: true, worlds: 16, events: 24, broken: undefined });
 });
 
-test("a search finds the shortest way to a broken promise", async () => {
+test("finds the shortest trace to a violated invariant", async () => {
   const { complete, broken } = await search(counters(false));
   expect(complete).toBe(false);
   expect(broken?.promise).toBe("2 and 3");
   expect(broken?.story).toHaveLength(5);
 });
 
-test("a search stops at its limits, and says so", async () => {
+test("stops at its limits, and reports an incomplete search", async () => {
   expect(await search(counters(true), { worlds: 3 })).toMatchObject({ complete: false, broken: undefined });
 });

@@ -1,9 +1,10 @@
 /**
- * Tries every order of events on a small model, breadth first. So the first broken promise that it finds comes with a
- * shortest story.
+ * An explicit-state model checker. It explores every interleaving of a small model breadth first, so the first violated
+ * invariant comes with a shortest trace.
  *
- * A model describes a few parts of quorate, the messages between them, and a budget of events. A world is a list of
- * numbers. Most of them are numbers of states that a `Numbered` keeps, so a world is small, and equal worlds are equal lists.
+ * A model describes a few parts of quorate, the messages between them, and a budget of events. A world (a global state)
+ * is a list of numbers. Most of them are ids of states that a `Numbered` interns, so a world is small, and equal worlds
+ * are equal lists.
  */
 
 /** A state of the whole model. */
@@ -11,21 +12,21 @@ export type World = readonly number[];
 
 export interface Model {
   readonly start: World;
-  /** What may happen next: one whole number below 2^31 for each event, in a fixed order. */
+  /** The enabled events, each as an integer below 2^31, in a fixed order. */
   events(world: World): readonly number[];
   /**
-   * The world after the event, or undefined if the event changes nothing. Throws an error that names a broken promise. Returns a promise only
-   * if the event runs asynchronous code that has not run in this state before.
+   * The world after the event, or undefined if the event changes nothing. Throws an error that names a violated
+   * invariant. Returns a promise only if the event runs asynchronous code that has not run in this state before.
    */
   after(world: World, event: number): number[] | undefined | Promise<number[] | undefined>;
-  /** One line of a story: the event, and what it did. */
+  /** One line of a trace: the event, and what it did. */
   tell(world: World, event: number): string;
-  /** After a search: throws if worlds that look the same may be different. Tries about so many ways into each part. */
+  /** After a search: throws if worlds that look equal may differ. Tries about `most` paths into each part. */
   check?(most: number): Promise<void>;
 }
 
 export interface Limits {
-  /** Seconds of processor time. Default: no limit. */
+  /** Seconds of CPU time. Default: no limit. */
   readonly seconds?: number;
   /** Stops after this many worlds. Each takes about 100 bytes. Default: no limit. */
   readonly worlds?: number;
@@ -40,18 +41,18 @@ export interface Progress {
   readonly events: number;
   /** All worlds that this number of events can reach were seen. */
   readonly depth: number;
-  /** Of processor time. */
+  /** CPU time. */
   readonly seconds: number;
 }
 
 export interface Found extends Progress {
   /** Every world within the budget was seen. */
   readonly complete: boolean;
-  /** The promise that broke, and the shortest way there. */
+  /** The violated invariant, and the shortest trace to it. */
   readonly broken: { readonly promise: string; readonly story: readonly string[] } | undefined;
 }
 
-/** Gives the same number to things with the same key, and keeps the first of them. */
+/** Interns values: gives the same number to values with the same key, and keeps the first. */
 export class Numbered<T> {
   readonly #numbers = new Map<string, number>();
   readonly all: T[] = [];
@@ -81,7 +82,7 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
   let depth = 0;
   const progress = (): Progress => ({ worlds: seen.count, events, depth, seconds: used() });
 
-  /** Walks the way to the world number `last` again, and then takes the event `final`. */
+  /** Replays the path to world number `last`, and then the event `final`. */
   const story = async (last: number, final: number): Promise<string[]> => {
     const way = [final];
     for (let at = last; at > 0; at = parents.at(at)) way.unshift(causes.at(at));
@@ -97,7 +98,7 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
   seen.add(model.start);
   parents.push(0);
   causes.push(0);
-  /** The worlds of one depth, each behind its length. */
+  /** The worlds of one depth, each prefixed by its length. */
   let level = new Numbers();
   level.push(model.start.length);
   for (const part of model.start) level.push(part);

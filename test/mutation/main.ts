@@ -1,7 +1,7 @@
 /**
- * `npm run test:mutation`: are the tests any good? Plants the bugs of test/mutation/table.ts one at a time in a copy of the
- * project and runs each one's probe: a checker or an invariant must name the promise that the bug breaks, within two
- * minutes, and find nothing where nothing is planted.
+ * Mutation testing (`npm run test:mutation`): applies the mutants of test/mutation/table.ts one at a time to a copy of
+ * the project, and runs each one's probe. A checker or an invariant must name the violated guarantee within two
+ * minutes, and find nothing in the unmodified code.
  */
 import { spawn } from "node:child_process";
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -16,9 +16,9 @@ import { MUTANTS } from "./table.ts";
 const USAGE = `usage: npm run test:mutation -- [--only ID[,ID]] [--json] [--no-baseline]
   bugs: ${MUTANTS.map(({ id }) => id).join(", ")}`;
 
-/** Of processor time: on a machine that is busy with other things a probe takes longer by the clock. */
+/** CPU time, because a probe takes longer by the wall clock on a busy machine. */
 const LIMIT_SECONDS = 120;
-/** By the clock: only ends a hang. */
+/** Wall clock time. Only catches hangs. */
 const HANG_MS = 900_000;
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -42,7 +42,7 @@ function copyProject(): string {
   return dir;
 }
 
-/** A probe that says nothing within the limit is a finding of its own: too slow, or hanging. */
+/** A probe without a result within the limit is a failure too: it is too slow, or hangs. */
 function run(dir: string, probe: Probe): Promise<HealthIssue> {
   return new Promise((resolve) => {
     const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];

@@ -1,4 +1,4 @@
-/** The larger small cases, and the planted bugs that the cases of the Raft core must find. */
+/** The larger model checking cases, and the mutants that the cases of the Raft core must detect. */
 import { describe, expect, test } from "vitest";
 import { CASES } from "../model-check/cases.ts";
 import { checkAll } from "../model-check/check.ts";
@@ -9,7 +9,7 @@ import { MUTANTS } from "./table.ts";
 
 checkAll(CASES.filter(({ long }) => long));
 
-/** By the case that finds them. */
+/** The mutants, by the case that detects them. */
 const FOUND: Readonly<Record<string, readonly string[]>> = {
   "raft/first-election": ["a15-count-unsynced-self", "w10-apply-undurable", "w2-forget-vote", "w-ack-before-write"],
   "raft/restart": ["e5-two-votes", "e9-clear-vote"],
@@ -29,7 +29,7 @@ const FOUND: Readonly<Record<string, readonly string[]>> = {
   "raft/late-vote": ["e14-early-vote-request"],
 };
 
-/** Bugs of the core that the search cannot see, and why. */
+/** The mutants of the core that the search cannot detect, and why. */
 const UNSEEN: Readonly<Record<string, string>> = {
   "m4-no-barrier":
     "needs a new leader between two changes that are not applied yet: more events than a complete case can have",
@@ -48,13 +48,13 @@ const UNSEEN: Readonly<Record<string, string>> = {
   "v10-keep-withdrawn-acks": "needs a new leader while two disks are slow: more events than a complete case can have",
 };
 
-describe("the small cases find planted bugs of the Raft core", () => {
+describe("model checking detects mutants of the Raft core", () => {
   const sources = readSources(process.cwd());
   for (const [name, ids] of Object.entries(FOUND)) {
     test.each(ids)(`${name} finds %s`, async (id) => {
       const mutant = MUTANTS.find((one) => one.id === id)!;
       const begun = raftModel(name, plant(mutant, sources)).then((model) => search(model, { seconds: 60 }));
-      // A bug may break a promise already in the first election, before the case begins.
+      // A mutant may violate an invariant in the first election, before the case begins.
       const promise = await begun.then(
         ({ broken }) => broken?.promise,
         (error: Error) => error.message,
@@ -63,7 +63,7 @@ describe("the small cases find planted bugs of the Raft core", () => {
     });
   }
 
-  test("for each other one there is a reason", () => {
+  test("every undetected mutant has a documented reason", () => {
     const known = new Set([...Object.values(FOUND).flat(), ...Object.keys(UNSEEN)]);
     const missing = MUTANTS.filter(({ probe }) => {
       const { kind } = probe;

@@ -1,6 +1,6 @@
 /**
- * Runs one probe and prints one line of JSON: which promise was broken, if any. The runner (test/mutation/main.ts) starts it
- * in a copy of the project, once as it is and once with a bug planted.
+ * Runs one probe and prints one line of JSON with the violated guarantee, if any. The runner (test/mutation/main.ts)
+ * starts it in a copy of the project, once unmodified and once with a mutant.
  */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
@@ -13,11 +13,11 @@ import { chaos } from "../unit/raft/chaos.ts";
 import { promiseOf } from "./promises.ts";
 
 export type Probe =
-  /** The Raft core alone, under everything that test/unit/raft/chaos.ts does to it. */
+  /** The Raft core alone, under the fault injection of test/unit/raft/chaos.ts. */
   | { readonly kind: "core"; readonly seeds: number; readonly first?: number }
-  /** What chance meets too seldom: the test of a rule of the core, by its file and name. */
+  /** A unit test, by file and title, for what random testing hits too rarely. */
   | { readonly kind: "rule"; readonly file: string; readonly name: string }
-  /** Small cases, in which every order of events is tried, by name. */
+  /** Model checking cases, by name. */
   | { readonly kind: "small"; readonly cases: readonly string[] }
   /** Generated programs over the concurrency API. The failing program must shrink to a few steps. */
   | { readonly kind: "property"; readonly name: PropertyName }
@@ -29,13 +29,13 @@ export interface HealthIssue {
   readonly promise: string;
   readonly message: string;
   readonly seed: number;
-  /** Processor time: what a quiet machine would take. */
+  /** CPU time, which is what an idle machine would take. */
   readonly cpuSeconds?: number;
 }
 
 const CORE_STEPS = 3_000;
 const SHRUNK_STEPS_MAX = 6;
-/** Verdicts of a simulation that say little by themselves: another one that was broken too is named before them. */
+/** Unspecific verdicts of a simulation. Any other violation is reported in preference to them. */
 const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
 
 async function runProbe(probe: Probe): Promise<HealthIssue> {
@@ -61,7 +61,7 @@ async function runProbe(probe: Probe): Promise<HealthIssue> {
     const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict === "violation");
     const [promise, verdict] = broken.find(([name]) => !WEAK.includes(name)) ?? broken[0] ?? ["", undefined];
     const message = verdict?.verdict === "violation" ? verdict.message : "undecided";
-    // A member that ended itself for a broken invariant names it; any other end is a crash.
+    // A member that stopped on a violated invariant names it. Any other stop is a crash.
     if (promise === "no member fails") {
       const found = promiseOf(message);
       return found === undefined
@@ -106,7 +106,7 @@ interface Tested {
 const BROKEN =
   /^(Assertion|Invariant)Error|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of /;
 
-/** A failed expectation or a broken invariant is a verdict; anything else that a test ends with is none. */
+/** A failed expectation or a violated invariant is a verdict. Any other test failure is not. */
 function ruleProbe(file: string, name: string): HealthIssue {
   // The copy has no build, and these tests need none.
   const args = [

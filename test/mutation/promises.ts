@@ -1,4 +1,7 @@
-/** Rules of the Raft core by id, as promises: docs/internals/spec/raft-notes.md, sections 4 and 13. Then the promises of the small cases. */
+/**
+ * The guarantees of the Raft core's rules, by id (docs/internals/spec/raft-notes.md, sections 4 and 13), followed by
+ * those of the model checking cases.
+ */
 const RULES: Readonly<Record<string, string>> = {
   O1: "one leader a term",
   O2: "logs agree",
@@ -32,7 +35,7 @@ const RULES: Readonly<Record<string, string>> = {
   "lease-keys": "the keys of a lease live as long as the lease",
 };
 
-/** The rule that an error of the core's harness names, with what it promises; `undefined` for any other error. */
+/** The rule that an error of the core's harness names, with its guarantee. `undefined` for any other error. */
 export function promiseOf(error: unknown): { readonly promise: string; readonly message: string } | undefined {
   const message = error instanceof Error ? error.message : String(error);
   if (message.includes("the group never comes to rest")) return { promise: `O11: ${RULES.O11}`, message };

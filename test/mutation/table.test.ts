@@ -1,4 +1,4 @@
-/** The table of planted bugs still fits the source, and the runner finds one that it must find. */
+/** The table of mutants still matches the source, and the runner detects a known one. */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
@@ -15,7 +15,7 @@ describe("MUTANTS", () => {
     expect(plant(mutant, sources).size).toBeGreaterThan(0);
   });
 
-  test("has at least 40 bugs, 20 of the catalogue among them, and each id once", () => {
+  test("has at least 40 mutants with unique ids, 20 of them from the catalogue", () => {
     expect(MUTANTS.length).toBeGreaterThanOrEqual(40);
     expect(new Set(MUTANTS.map(({ id }) => id)).size).toBe(MUTANTS.length);
     const catalogue = new Set(MUTANTS.flatMap((mutant) => mutant.catalogue ?? []));
@@ -25,15 +25,15 @@ describe("MUTANTS", () => {
     }
   });
 
-  test("a row that no longer fits is an error", () => {
+  test("a mutant that no longer matches the source is an error", () => {
     const [row] = MUTANTS;
     const edit = { ...row!.edits[0]!, find: "this stands nowhere" };
     expect(() => plant({ ...row!, edits: [edit] }, sources)).toThrow("stands 0 times");
   });
 });
 
-describe("promiseOf", () => {
-  test("names the promise of a rule, and takes nothing else for one", () => {
+describe("guaranteeOf", () => {
+  test("names the guarantee of a rule, and ignores other errors", () => {
     expect(promiseOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
     expect(promiseOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.promise).toBe(
       "invariant V3",
@@ -42,7 +42,7 @@ describe("promiseOf", () => {
   });
 });
 
-test("npm run test:mutation finds a planted bug and names the promise", () => {
+test("npm run test:mutation detects a mutant and names the guarantee", () => {
   const args = [...RUN_TS, "test/mutation/main.ts", "--only", "w-ack-before-write", "--no-baseline", "--json"];
   const done = spawnSync(process.execPath, args, { cwd: root, encoding: "utf8" });
   expect(done.status, done.stderr).toBe(0);

@@ -1,7 +1,7 @@
 /**
- * Bugs to plant, one at a time, and where each must be found. An edit names a function and replaces the smallest expression
- * that makes the bug, so a file may move and its functions may be put in another order. An edit that no longer fits is an
- * error. `npm run test:mutation` runs them all. Append rows; ids stay.
+ * The mutants, and the probe that must detect each. An edit names a function and replaces the smallest expression that
+ * causes the bug, so files may move and functions may be reordered. An edit that no longer matches is an error. `npm
+ * run test:mutation` runs them all. Append new rows, and keep the ids.
  */
 import type { FaultKind } from "../../src/testing/index.ts";
 import type { SimOptions } from "../robustness/simulation/simulate.ts";
@@ -25,13 +25,13 @@ const core = (id: string, what: string, catalogue: readonly string[], ...edits: 
   probe: CORE,
 });
 
-/** A small case of the Raft core (test/model-check) finds it: every order of events. */
+/** A model checking case of the Raft core (test/model-check) detects it. */
 const small = (name: string, mutant: Mutant): Mutant => ({
   ...mutant,
   probe: { kind: "small", cases: [`raft/${name}`] },
 });
 
-/** Where a bug needs an exchange that chance hardly ever draws. */
+/** For a mutant that needs a message exchange that random testing hardly ever produces. */
 const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
   ...mutant,
   probe: { kind: "rule", file: `test/unit/raft/${file}.test.ts`, name },
@@ -53,7 +53,7 @@ const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
   options: { nodes: 3, ...options },
 });
 
-// The ledger would make good what these bugs do to a write: so their clients' writes bear no numbers.
+// Deduplication would mask these mutants, so their clients write without sequence numbers.
 const PLAIN = { seconds: 20, exactlyOnce: false } as const;
 const KV = sim(10, { ...PLAIN, faults: PARTED });
 const KV_QUIET = sim(2, { ...PLAIN, seconds: 8, faults: [] });
@@ -62,7 +62,10 @@ const KV_LOSSY = sim(10, { ...PLAIN, faults: ["loss", "duplication", "reordering
 const LEASES = sim(10, { seconds: 25, workload: "leases", faults: PARTED });
 const LEASES_QUIET = sim(3, { seconds: 15, workload: "leases", faults: [] });
 const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES });
-/** A holder must ask a leader just before it wakes, and then look at the right moment: some of these seeds have it. */
+/**
+ * A holder must call a paused leader just before it resumes, and then read at the right moment. Some of these seeds do
+ * that.
+ */
 const SLEEPERS: Probe = {
   kind: "sim",
   seeds: [94, 58, 123, ...Array.from({ length: 150 }, (_, i) => i + 1)],
@@ -94,7 +97,7 @@ const ONCE: Probe = {
 };
 const LEASE: Probe = { kind: "small", cases: ["leases/renew", "leases/elect", "leases/restart"] };
 const RIGHTS = sim(3, { seconds: 12, workload: "rights", faults: [] });
-/** Members that were cut off get snapshots that are compacted beyond what their watchers have seen. */
+/** Partitioned members get snapshots that are compacted beyond what their watchers have seen. */
 const WATCHES_COMPACTED = sim(10, {
   seconds: 30,
   workload: "watches",
@@ -150,7 +153,7 @@ export const MUTANTS: readonly Mutant[] = [
       replace: "",
     }),
     "replication",
-    "A13: entries of older terms",
+    "covers older terms only through an entry of the current term",
   ),
   core(
     "a15-count-unsynced-self",
@@ -376,7 +379,7 @@ export const MUTANTS: readonly Mutant[] = [
       { in: "CoreState.checkAcks", find: "message.index <= last", replace: "last >= 0" },
     ),
     "replication",
-    "V10: an acknowledgement of entries",
+    "an acknowledgement is withdrawn if the same write truncates its",
   ),
   core("w-ack-before-write", "promises leave without waiting for the disk", ["B10", "B11"], {
     in: "CoreState.sendAfterPersist",
@@ -443,7 +446,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-snapshot-forgets-a-failed-batch",
     what: "a received snapshot goes on behind a batch that could not be written",
     edits: [{ in: "SnapshotReceiver.#write", find: "await this.#writing;", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/failed-writes.test.ts", name: "whichever of them fails" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/failed-writes.test.ts",
+      name: "a snapshot is rejected whichever of its batches fails, and leaves",
+    },
   },
   {
     id: "d-acknowledge-before-write",
@@ -495,8 +502,12 @@ export const MUTANTS: readonly Mutant[] = [
     catalogue: ["B42"],
     what: "a proposal that was forwarded to a leader that is gone is called rejected",
     edits: [{ in: "Proposals.newTermApplied", find: '"unknown"', replace: '"rejected"' }],
-    // In a simulation the message must linger and reach somebody who leads meanwhile: chance misses that in some versions.
-    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "handed to another member's log" },
+    // In a simulation, the message must be delayed and reach a new leader. The seeds miss that in some versions.
+    probe: {
+      kind: "rule",
+      file: "test/unit/replica/proposals.test.ts",
+      name: "a forwarded proposal has an unknown outcome once a newer term's entry",
+    },
   },
   {
     id: "p-time-out-is-rejected",
@@ -504,7 +515,11 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a proposal that ran out of time is called rejected, though it was handed over",
     edits: [{ in: "Proposals.expire", find: '"unknown"', replace: '"rejected"' }],
     // In a simulation it must be applied in time for a reader to see it: seeds that show that change with every version.
-    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "may be applied after its deadline" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/replica/proposals.test.ts",
+      name: "a submitted proposal may still be applied after its deadline",
+    },
   },
   {
     id: "c-retries-unknown-writes",
@@ -591,7 +606,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-dropped-comes-back",
     what: "a run is read without its note, and a restart finds revisions again that a compaction dropped",
     edits: [{ in: "Unpacker.take", find: "(dropped !== undefined && isSet(dropped, slot))", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "what is packed is found" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/blocks.test.ts",
+      name: "packed revisions can be found and iterated, except for dropped ones",
+    },
   },
   {
     id: "s-run-out-of-step",
@@ -629,7 +648,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-segment-goes-under-a-snapshot",
     what: "a segment is removed although an open snapshot refers to it",
     edits: [{ in: "StateBackend.sweep", find: "|| this.#readers > 0", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a snapshot has them all" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/values.test.ts",
+      name: "are all in a snapshot, however many segments are collected meanwhile",
+    },
   },
   {
     id: "s-dead-value-moves",
@@ -659,7 +682,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-value-in-a-cut-log",
     what: "the state refers to the record that an entry had before it was cut off and written again",
     edits: [{ in: "ValueLog.onEntryWritten", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "written again after a cut" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/values.test.ts",
+      name: "one whose entry was rewritten after a truncation is found at its",
+    },
   },
   {
     id: "s-lost-end-unnoticed",
@@ -676,7 +703,7 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/client-sessions.test.ts",
-      name: "of one entry's results the first goes first",
+      name: "evicts the results of one entry in order, also after a restart",
     },
   },
   {
@@ -692,7 +719,7 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/entry-codec.test.ts",
-      name: "only what is short shares an entry",
+      name: "only small commands share an entry",
     },
   },
   {
@@ -702,7 +729,7 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/machine.test.ts",
-      name: "requests that share an entry do what they do alone",
+      name: "batched requests behave as they do alone, even with crashes in",
     },
   },
   {
@@ -754,7 +781,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "l-overtaken-revoke",
     what: "a keep-alive overtakes the entry that ends its lease",
     edits: [{ in: "PendingRevokes.mayRevoke", find: "return this.#entries.has(lease);", replace: "return false;" }],
-    probe: { kind: "rule", file: "test/robustness/simulation/leases.test.ts", name: "does not wait for a long delete" },
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/leases.test.ts",
+      name: "does not wait behind a long delete, but waits for the revoke of its",
+    },
   },
   {
     id: "k-half-a-delete-shows",
@@ -959,7 +990,7 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/entry-codec.test.ts",
-      name: "applies what the entry's bytes say",
+      name: "applies the entry's bytes, whatever happens to the object that it was",
     },
   },
   {
@@ -969,7 +1000,7 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/robustness/simulation/careless-programs.test.ts",
-      name: "changes nothing for anybody",
+      name: "mutating arguments and results has no effect on the cluster",
     },
   },
   {
@@ -991,14 +1022,18 @@ export const MUTANTS: readonly Mutant[] = [
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/users.test.ts",
-      name: "by the users of its place in the log",
+      name: "a write is authorized against the users at its position in the log",
     },
   },
   {
     id: "u-old-rights",
     what: "what a user may do is worked out once, and roles change afterwards",
     edits: [{ in: "Users.#save", find: "this.permissions = new Map();", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/state-machine/users.test.ts", name: "once its user has the right" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/users.test.ts",
+      name: "is applied once its user has permission, because the rejection is not",
+    },
   },
   {
     id: "u-watch-goes-on",
@@ -1010,13 +1045,21 @@ export const MUTANTS: readonly Mutant[] = [
     id: "u-restore-forgets",
     what: "a restored cluster has no users, and is open to everybody",
     edits: [{ in: "restoredPayload", find: "withoutUsers ? undefined : payload", replace: "undefined" }],
-    probe: { kind: "rule", file: "test/unit/replica/restore.test.ts", name: "still asks who calls" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/replica/restore.test.ts",
+      name: "a restored cluster has its users, and still requires authentication",
+    },
   },
   {
     id: "u-answers-anybody",
     what: "a repeated write is answered to a user that did not send it",
     edits: [{ in: "StateMachine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/state-machine/users.test.ts", name: "and to nobody else" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/users.test.ts",
+      name: "returns its response only to the user that sent it",
+    },
   },
   {
     id: "x-new-number",
@@ -1108,7 +1151,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "LeaseExpirer.#keepAlive", find: "!this.#isPrimary(term)", replace: "false" }],
     probe: LEASE,
   },
-  // Each of these still reads what it writes itself. Only the recorded bytes tell.
+  // Each of these mutants still reads its own output. Only the recorded bytes detect them.
   {
     id: "f-log",
     what: "records of the log have the term and the commit index in another order",
@@ -1162,7 +1205,11 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       { in: "SnapshotReceiver.#requireAllWrites", find: "this.#firstKeys.every", replace: "this.#firstKeys.some" },
     ],
-    probe: { kind: "rule", file: "test/unit/storage/failed-writes.test.ts", name: "lost a page" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/failed-writes.test.ts",
+      name: "a received state is rejected if the disk has lost one of its pages",
+    },
   },
   {
     id: "sn-order",
@@ -1180,7 +1227,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "sn-refers",
     what: "a block travels whole although its values are elsewhere",
     edits: [{ in: "Unpacker.isWhole", find: "> HAS_POINTERS", replace: "> 255" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a snapshot has them all" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/storage/values.test.ts",
+      name: "are all in a snapshot, however many segments are collected meanwhile",
+    },
   },
   {
     id: "sn-early",
@@ -1198,7 +1249,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "d-starve",
     what: "the driver hurries for a single caller again and again within one turn",
     edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/replica/turns.test.ts", name: "repeats a refused command" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/replica/turns.test.ts",
+      name: "a caller that immediately retries a rejected command does not starve",
+    },
   },
   property("stm", "app-stm-twice", "overlapping reads of one key in an stm are sent twice", {
     in: "Attempt.#read",

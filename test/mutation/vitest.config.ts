@@ -1,12 +1,12 @@
 import { defineConfig } from "vitest/config";
 
-/** For probes of single rules: no build before them. */
+/** For probes that run single unit tests. They need no build. */
 export default defineConfig({
   test: {
     include: ["test/{unit/*,e2e/cli,robustness/simulation}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
-    // A time-out on a busy machine is no finding.
+    // A timeout on a busy machine must not count as a detection.
     testTimeout: 120_000,
   },
 });

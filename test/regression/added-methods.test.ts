@@ -1,8 +1,8 @@
-/** Programs add methods to `Object.prototype`. Nothing that comes over the network may end such a program. */
+/** Some applications add methods to `Object.prototype`. No network input may crash such an application. */
 import { expect, test } from "vitest";
 import { run } from "../support/program.ts";
 
-test("a member serves every protocol in a program that added a method to Object.prototype", async () => {
+test("a member serves every protocol in an application that added a method to Object.prototype", async () => {
   const { code, stdout, stderr } = await run("added-methods.ts").ended;
   expect({ code, stderr }).toEqual({ code: 0, stderr: "" });
   expect(JSON.parse(stdout)).toEqual({

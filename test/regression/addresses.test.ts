@@ -1,4 +1,4 @@
-/** Where a member listens, where others are told that it is, and how clients write it down. */
+/** Listen addresses, advertise addresses, and client endpoints. */
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { connect as connectSocket, type Socket } from "node:net";
@@ -12,7 +12,7 @@ import { failure } from "../support/failure.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 
-/** What clients are told of the member, once it has told the cluster. */
+/** The member's advertised URLs, once it has published them. */
 async function told(
   node: Node,
 ): Promise<{ readonly clientUrls: readonly string[]; readonly peerUrls: readonly string[] }> {
@@ -32,14 +32,14 @@ describe("the client port", () => {
     "ws://[::ffff:0.0.0.0]:0",
     "ws://127.example.org:0",
     "ws://localhost.example.org:0",
-  ])("stays shut at %s unless the operator says that this is meant", async (listenClientUrl) => {
+  ])("does not listen on %s without `insecure`", async (listenClientUrl) => {
     const error = await failure(openNode({ listenClientUrl }));
     expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("insecure") });
-    // The members' secret guards another door.
+    // The cluster secret protects only the peer port.
     expect((await failure(openNode({ listenClientUrl, secret: "s" }))).message).toContain("insecure");
   });
 
-  it("stays shut when the file names an open address, and opens with --insecure", async () => {
+  it("rejects a public address from the config file, unless --insecure is given", async () => {
     const dir = temporaryDir();
     const port = await freeBlock(2);
     const members = [{ name: "n1", clientUrl: `ws://0.0.0.0:${port}`, peerUrl: `ws://127.0.0.1:${port + 1}` }];
@@ -60,8 +60,8 @@ it("the peer port at a name like 127.example.org needs the secret", async () => 
   expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("secret") });
 });
 
-describe("others are told", () => {
-  it("an address that leads to the member, where it listens on every one", async () => {
+describe("a member advertises", () => {
+  it("a reachable address when it listens on a wildcard address", async () => {
     const every = { listenClientUrl: "ws://0.0.0.0:0", listenPeerUrl: "ws://0.0.0.0:0" };
     const node = await openNode({ ...every, secret: "s", insecure: true });
     const { clientUrls, peerUrls } = await told(node);
@@ -70,7 +70,7 @@ describe("others are told", () => {
     await client.put("a", "1");
   });
 
-  it("the addresses that the operator advertises", async () => {
+  it("the configured advertise URLs", async () => {
     const node = await openNode({
       ...{ listenClientUrl: "ws://127.0.0.1:0", advertiseClientUrl: "wss://example.org/team/quorate" },
       ...{ listenPeerUrl: "ws://127.0.0.1:0", advertisePeerUrl: "ws://n1.example.org:7401" },
@@ -80,7 +80,7 @@ describe("others are told", () => {
     expect(peerUrls).toEqual(["ws://n1.example.org:7401"]);
   });
 
-  it("by the command line too", async () => {
+  it("the URL from the command line flag", async () => {
     const listen = ["--listen-client-urls", "ws://127.0.0.1:0", "--dir", join(temporaryDir(), "n1")];
     const server = start(["server", ...listen, "--advertise-client-urls", "ws://n1.example.org:7400", "--json"]);
     await server.until(({ stdout }) => stdout.includes("\n"));
@@ -88,7 +88,7 @@ describe("others are told", () => {
   });
 
   it.each(["ws://0.0.0.0:7400", "ws://[::]:7400", "ws://n1:0", "n1:7400"])(
-    "nothing that leads nowhere: %s is refused",
+    "no unreachable address: %s is rejected",
     async (url) => {
       const listen = { listenClientUrl: "ws://127.0.0.1:0" };
       expect((await failure(openNode({ ...listen, advertiseClientUrl: url }))).code).toBe("BAD_CONFIG");
@@ -98,7 +98,7 @@ describe("others are told", () => {
   );
 
   it.each(["at the same port", "at a port that the system chose"])(
-    "what `member update` said, also after restarts %s",
+    "the URLs from `member update`, also after restarts %s",
     async (how) => {
       const dir = temporaryDir();
       const port = how === "at the same port" ? await freeBlock(1) : 0;
@@ -117,7 +117,7 @@ describe("others are told", () => {
 });
 
 describe("an endpoint", () => {
-  /** Passes on what is asked for below one path, as a reverse proxy does. */
+  /** A reverse proxy that forwards the requests under one path. */
   async function proxy(path: string, port: number): Promise<number> {
     const server = createServer((_request, response) => response.writeHead(404).end());
     server.on("upgrade", (request, socket: Socket) => {
@@ -137,7 +137,7 @@ describe("an endpoint", () => {
     return listen(server);
   }
 
-  it("keeps its path, by which a proxy forwards", async () => {
+  it("keeps its path, for routing by a proxy", async () => {
     const node = await openNode({ listenClientUrl: "ws://127.0.0.1:0" });
     const port = await proxy("/team/quorate", Number(new URL(node.clientUrl!).port));
     for (const endpoint of [`127.0.0.1:${port}/team/quorate`, `http://127.0.0.1:${port}/team/quorate`]) {
@@ -151,7 +151,7 @@ describe("an endpoint", () => {
     ["a user", "ann@127.0.0.1:7400"],
     ["a query", "127.0.0.1:7400?token=pass"],
     ["a fragment", "ws://127.0.0.1:7400/#pass"],
-  ])("with %s is refused by name: %s", async (what, endpoint) => {
+  ])("with %s is rejected: %s", async (what, endpoint) => {
     const error = await failure(connect({ endpoints: ["127.0.0.1:7402", endpoint] }));
     expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining(what) });
     expect(error.message).not.toContain("pass");
@@ -160,18 +160,18 @@ describe("an endpoint", () => {
     );
   });
 
-  it("of the environment is held to the same", async () => {
+  it("from the environment is validated too", async () => {
     const ran = await quorate(["get", "a"], { env: { QUORATE_ENDPOINTS: "ann@127.0.0.1:7400" } });
     expect(ran).toMatchObject({ code: 128, stderr: expect.stringContaining("a user") });
   });
 
-  it("that the machine no longer has is named", async () => {
+  it("that the machine does not have is reported", async () => {
     // No machine has this address (RFC 5737).
     const error = await failure(openNode({ listenClientUrl: "ws://192.0.2.1:7400", insecure: true }));
     expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("does not have the address") });
   });
 
-  it("to listen on has no path", async () => {
+  it("to listen on must have no path", async () => {
     const error = await failure(openNode({ listenClientUrl: "ws://127.0.0.1:0/team" }));
     expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("path") });
   });

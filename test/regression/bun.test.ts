@@ -1,4 +1,4 @@
-/** Members on Bun, whose own HTTP server does not say which bytes a connection begins with. */
+/** Members on Bun, whose HTTP server does not expose the first bytes of a connection. */
 import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";
@@ -9,7 +9,7 @@ import { findBun, serveOnBun } from "../support/bun.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/cli.ts";
 
-/** The body of an answer over HTTP/2, as etcd's clients ask. */
+/** Sends a request over HTTP/2, as etcd clients do, and returns the response body. */
 async function ask(url: string, files: CertificateFolder["client"] | undefined): Promise<string> {
   const [cert, key, ca] = [files?.certFile, files?.keyFile, files?.trustedCaFile].map(
     (file) => file && readFileSync(file),
@@ -55,7 +55,7 @@ it("with certificates, members on Bun speak TLS only, with clients and with each
   expect(await ask(`https://${places[1]}`, certificates.client)).toBe('{"health":"true","reason":""}');
 });
 
-it("without certificates, a member on Bun answers etcd's clients, who speak HTTP/2", async ({ skip }) => {
+it("without certificates, a member on Bun serves etcd clients over HTTP/2", async ({ skip }) => {
   const bun = await findBun();
   if (bun === undefined) return skip("needs Bun from npm's registry");
   const port = await freeBlock(1);

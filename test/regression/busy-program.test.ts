@@ -1,9 +1,12 @@
-/** A program that computes for seconds hears nothing meanwhile: that says nothing about the member it talks to. */
+/**
+ * An application that blocks its event loop for seconds receives nothing meanwhile. The client must not blame the
+ * member for that.
+ */
 import { expect, test } from "vitest";
 import { connect } from "../../src/index.ts";
 import { start, temporaryDir } from "../support/cli.ts";
 
-/** A member in a process of its own, which goes on while this one stands still. */
+/** A member in a separate process, which keeps running while this one is blocked. */
 async function member(): Promise<string> {
   const running = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await running.until(({ stdout }) => stdout.includes("\n"));
@@ -16,11 +19,11 @@ function compute(ms: number): void {
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-test("a client whose program computes for 2 s while it connects reaches the member", async () => {
+test("a client connects although the event loop is blocked for 2 s meanwhile", async () => {
   const url = await member();
   const clients = await Promise.all(Array.from({ length: 8 }, () => connect({ endpoints: [url], timeoutMs: 30_000 })));
   const calls: Promise<unknown>[] = [];
-  // Each is at another step when the computing begins: resolving, connecting, upgrading, greeting.
+  // Each client is at a different step when the blocking begins: DNS, connect, upgrade, handshake.
   for (const client of clients) {
     calls.push(client.get("a"));
     await turn();
@@ -31,7 +34,7 @@ test("a client whose program computes for 2 s while it connects reaches the memb
   expect(ends.filter(({ status }) => status === "rejected")).toEqual([]);
 });
 
-test("an answer that came while the program computed is given, though the call's time is up", async () => {
+test("a response that arrived while the event loop was blocked is delivered despite the timeout", async () => {
   await using client = await connect({ endpoints: [await member()], timeoutMs: 30_000 });
   await client.put("a", "1");
   const call = client.get("a", { timeoutMs: 1_000 });

@@ -1,4 +1,7 @@
-/** A program prints an error, and its author wants to know which line made the call. Answers come with a message or a timer, far from there. */
+/**
+ * An error's stack trace must show the line that made the call, although the error is created later, on a message or a
+ * timer.
+ */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Client, op, Session, withLock } from "../../src/index.ts";
 import { openClient, openNode } from "../support/node.ts";

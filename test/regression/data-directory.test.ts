@@ -1,4 +1,4 @@
-/** One member at a time has a data directory, however many try, and in whatever way. */
+/** The data directory lock: only one member at a time may use a directory. */
 import { fork } from "node:child_process";
 import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join, relative } from "node:path";
@@ -15,7 +15,7 @@ const OPENER = fileURLToPath(new URL("../support/opener.ts", import.meta.url));
 
 type Opener = (order: Order) => Promise<readonly string[]>;
 
-/** A process of its own that carries out orders. */
+/** A child process that executes commands. */
 function process_(): Opener {
   const child = fork(OPENER, { execArgv: [...RUN_TS] }).setMaxListeners(0);
   onTestFinished(() => void child.kill("SIGKILL"));
@@ -47,7 +47,7 @@ const code = (opening: Promise<Node>): Promise<string> =>
     (error) => error.code,
   );
 
-test("a program that opens its directory again is refused, and still has it to itself", async () => {
+test("a second open in the same process is rejected, and the first keeps its lock", async () => {
   const root = temporaryDir();
   const dir = join(root, "data");
   symlinkSync(dir, join(root, "link"));
@@ -72,7 +72,7 @@ test("a program that opens its directory again is refused, and still has it to i
   await node.client().put("a", "1");
   await node.close();
 
-  // The same the other way round. A thread that is ended gives back what it had.
+  // The same in reverse. A terminated thread releases its lock.
   expect(await inThread.ask({ open: dir })).toEqual(["done"]);
   expect([await code(Node.open({ dir })), (await other({ open: dir }))[0]]).toEqual(refused);
   await inThread.end();
@@ -81,7 +81,7 @@ test("a program that opens its directory again is refused, and still has it to i
   await last.close();
 });
 
-test("of several starts and restores at once, one gets the directory, and the others hear that it is in use", async () => {
+test("one of several concurrent starts and restores gets the directory, and the others fail with DATA_DIR_IN_USE", async () => {
   const root = temporaryDir();
   const file = join(root, "snapshot");
   const source = await Node.open();
@@ -103,17 +103,17 @@ test("of several starts and restores at once, one gets the directory, and the ot
   }
 });
 
-/** More than a segment of the log takes. */
+/** Enough puts to fill more than one WAL segment. */
 const MANY = 45;
 
-test("a member whose directory is deleted ends, and does not write into the next one at its place", async () => {
+test("a member whose directory is deleted stops, and does not write into a new directory at that path", async () => {
   const dir = join(temporaryDir(), "data");
   const [first, second] = [process_(), process_()];
   expect(await first({ open: dir })).toEqual(["done"]);
   rmSync(dir, { recursive: true });
   expect(await second({ open: dir })).toEqual(["done"]);
   expect(await second({ put: 1 })).toEqual(["done"]);
-  // It may have ended before.
+  // It may have stopped already.
   expect((await first({ put: MANY }))[0]).toMatch(/^(DISK_FAILED|STOPPED)$/);
   expect(await first({ close: true })).toEqual(["done"]);
   expect(await second({ close: true })).toEqual(["done"]);
@@ -122,7 +122,7 @@ test("a member whose directory is deleted ends, and does not write into the next
   await node.close();
 });
 
-test("what a member confirmed is in its directory after that was moved, and nothing at the old place", async () => {
+test("acknowledged writes follow a moved directory, and nothing is written at the old path", async () => {
   const root = temporaryDir();
   const [dir, moved] = [join(root, "data"), join(root, "moved")];
   const member = process_();
@@ -137,7 +137,7 @@ test("what a member confirmed is in its directory after that was moved, and noth
   await node.close();
 });
 
-test("whoever had a directory that was moved away leaves the lock of the next one at its place alone", async () => {
+test("unlocking a moved directory does not release the lock of a new one at the old path", async () => {
   const root = temporaryDir();
   const dir = join(root, "data");
   const lock = await new NodeDisk(dir).lock();
@@ -145,12 +145,12 @@ test("whoever had a directory that was moved away leaves the lock of the next on
   const [next, other] = [process_(), process_()];
   expect(await next({ open: dir })).toEqual(["done"]);
   await lock.close();
-  // The system takes a lock back when its process closes any descriptor of the file.
+  // The OS releases a lock when its process closes any descriptor of the file.
   expect(await next({ copy: dir, to: join(root, "copy") })).toEqual(["done"]);
   expect(await other({ open: dir })).toEqual(["DATA_DIR_IN_USE"]);
 });
 
-test("a relative directory stays where it is when the program changes its working directory", async () => {
+test("a relative directory is unaffected by a change of the working directory", async () => {
   const root = temporaryDir();
   const elsewhere = join(root, "elsewhere");
   mkdirSync(elsewhere);

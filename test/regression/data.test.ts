@@ -10,7 +10,7 @@ import { failure } from "../support/failure.ts";
 
 const NAMES = ["n1", "n2", "n3"] as const;
 
-/** Two backups of one cluster: a write came between them. */
+/** Two backups of one cluster, with a write between them. */
 async function twoBackups(root: string): Promise<readonly [string, string]> {
   await using node = await Node.open();
   const files = [join(root, "first.snap"), join(root, "second.snap")] as const;
@@ -26,7 +26,7 @@ async function threePeers(): Promise<readonly { readonly name: string; readonly 
   return NAMES.map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
 }
 
-test("members that were restored from different backups do not work together", async () => {
+test("members restored from different backups reject each other", async () => {
   const root = temporaryDir();
   const [first, second] = await twoBackups(root);
   const peers = await threePeers();
@@ -55,12 +55,12 @@ test("a member that was restored alone does not start where three are configured
     const error = await failure(Node.open({ dir, name: "n1", peers }));
     expect(error).toMatchObject({ code: "DATA_DIR_MISMATCH", message: expect.stringContaining("--initial-cluster") });
   }
-  // The first members of a cluster may grow in number later.
+  // The list of initial members may grow later.
   await (await Node.open({ dir, name: "n1" })).close();
   await (await Node.open({ dir, name: "n1", peers })).close();
 });
 
-test("a backup of a member that is cut off comes with a warning", async () => {
+test("a backup from a partitioned member prints a warning", async () => {
   const root = temporaryDir();
   const peers = (await threePeers()).slice(0, 2);
   const listenClientUrl = "ws://127.0.0.1:0";

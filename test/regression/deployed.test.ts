@@ -1,4 +1,4 @@
-/** quorate where it was not built: on other releases of Node.js, without its ES modules, beside a bundle. */
+/** quorate outside its build environment: on other Node.js releases, without ES modules, and in a bundle. */
 import { execFileSync, spawnSync } from "node:child_process";
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -25,7 +25,7 @@ it("commands run on another patch release of Node.js than the one that built the
   expect(read.output).toContain("/no/such/file");
 });
 
-it("releases of Node.js that are too old are told which one is needed", async ({ skip }) => {
+it("a Node.js release that is too old gets an error with the required version", async ({ skip }) => {
   const node = await nodeOf("18.20.8");
   if (node === undefined) return skip("needs Node.js 18.20.8 from npm's registry");
   const project = temporaryDir();
@@ -53,7 +53,7 @@ it("`require` loads no ES module, as in jest, and gives what `import` gives", ()
   expect(output).toBe("function true true\n");
 });
 
-it("a member with a directory says that LevelDB is missing beside its bundle", async () => {
+it("a bundled member with a directory reports that LevelDB is missing", async () => {
   const [project, elsewhere] = [temporaryDir(), temporaryDir()];
   withPackages(project, "quorate");
   const contents = `import { Node } from "quorate"; Node.open({ dir: "data" }).catch((error) => console.log(error.code, error.message));`;
@@ -66,7 +66,7 @@ it("a member with a directory says that LevelDB is missing beside its bundle", a
   expect(output).toMatch(/^BAD_CONFIG .*"level"/);
 });
 
-it("a build that is up to date is left as it is, and npx takes it", () => {
+it("an up-to-date build is not rebuilt, and npx uses it", () => {
   const builtAt = statSync(MAIN).mtimeMs;
   execFileSync("npm", ["run", "build"], { cwd: ROOT, stdio: "ignore" });
   expect(statSync(MAIN).mtimeMs).toBe(builtAt);

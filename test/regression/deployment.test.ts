@@ -1,4 +1,4 @@
-/** The files in `deploy/`, followed word for word: they must not keep a healthy member from running. */
+/** Uses the files in `deploy/` literally. They must not keep a healthy member from running. */
 import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from "node:fs";
@@ -19,7 +19,7 @@ test("the manifest's commands put each certificate into the secret once", () => 
   const [certs = "", secret = ""] = [...MANIFEST.matchAll(/^# {3}(.*)$/gm)].map(([, command]) => command!);
   const made = spawnSync(process.execPath, [MAIN, ...certs.split(" ").slice(1)], { cwd: dir, encoding: "utf8" });
   expect(made.status, made.stderr).toBe(0);
-  // As kubectl reads it: of a folder all files, each under its own name, and no name twice.
+  // As kubectl reads it: each file of a directory under its own name, and no name twice.
   const names = [...secret.matchAll(/--from-file=(\S+)/g)].flatMap(([, path]) => {
     const at = join(dir, path!);
     return statSync(at).isDirectory() ? readdirSync(at) : [basename(at)];
@@ -59,7 +59,7 @@ test("a member that waits for the others passes the liveness probe, and has time
   expect(Number(period) * Number(failures)).toBeGreaterThanOrEqual(3_600);
 });
 
-test("a wrong clock does not cost the backups of a week", () => {
+test("a wrong clock does not delete the last week's backups", () => {
   const unit = readFileSync(join(ROOT, "deploy/systemd/quorate-backup.service"), "utf8");
   const [, line = ""] = /^ExecStartPost=\/bin\/sh -c '(.*)'$/m.exec(unit) ?? [];
   const dir = temporaryDir();
@@ -75,7 +75,7 @@ test("a wrong clock does not cost the backups of a week", () => {
   expect(readdirSync(dir).sort()).toEqual(names.slice(2));
 });
 
-test("systemd goes on trying after quick failures", () => {
+test("systemd keeps restarting after quick failures", () => {
   const unit = readFileSync(join(ROOT, "deploy/systemd/quorate.service"), "utf8");
   expect(/^\[Unit\][^[]*^StartLimitIntervalSec=0$/ms.test(unit)).toBe(true);
 });

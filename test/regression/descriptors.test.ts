@@ -1,4 +1,4 @@
-/** Members that may open few files: clients and strangers cannot take what a member needs to live. */
+/** With a low file descriptor limit, clients and attackers cannot use up the descriptors that a member needs. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { connect as connectTcp, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
@@ -14,7 +14,7 @@ interface Limited {
   stderr: string;
 }
 
-/** The command line, in a shell that allows it few open files. */
+/** Runs the CLI with a low `ulimit -n`. */
 function quorate(...args: readonly string[]): Limited {
   const command = ["-c", `ulimit -n ${DESCRIPTORS} && exec "$@"`, "sh", process.execPath, MAIN, ...args];
   const child = spawn("sh", command, { stdio: ["ignore", "pipe", "pipe"] });
@@ -41,7 +41,7 @@ function quorate(...args: readonly string[]): Limited {
   return running;
 }
 
-test("240 clients of three members that may open 128 files: none ends, and who is too many is told so by name", async () => {
+test("three members with 128 file descriptors survive 240 clients, and reject the excess with TOO_MANY_CONNECTIONS", async () => {
   const running = quorate("cluster", "--base-port", "0", "--dir", temporaryDir(), "--json");
   const { members } = JSON.parse(await running.line) as {
     readonly members: readonly { readonly pid: number; readonly clientUrl: string }[];
@@ -50,7 +50,7 @@ test("240 clients of three members that may open 128 files: none ends, and who i
   const clients: Client[] = [];
   for (let i = 0; i < 240; i++) clients.push(await connect({ endpoints, timeoutMs: 20_000 }));
   const ends = await Promise.allSettled(clients.map((client, i) => client.put(`k${i}`, "v")));
-  // Members write while all of them are connected: logs, tables, files that are removed.
+  // The members create and remove WAL segments and tables while all clients are connected.
   const served = clients[ends.findIndex(({ status }) => status === "fulfilled")];
   for (let i = 0; i < 20; i++) await served?.put("large", "v".repeat(1_000_000));
   expect(
@@ -59,9 +59,9 @@ test("240 clients of three members that may open 128 files: none ends, and who i
   ).toEqual([]);
   const refused = ends.flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
   expect(refused.length).toBeGreaterThan(0);
-  // All at once, too: a busy member has no time to hear them out.
+  // Concurrent connections get this error too, although a busy member cannot wait for their handshakes.
   for (const error of refused) expect(error).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
-  // One by one, until there is no room at any of the members.
+  // Connect one by one until every member is full.
   let refusal: unknown;
   while (refusal === undefined) {
     const client = await connect({ endpoints, timeoutMs: 20_000 });
@@ -78,7 +78,7 @@ test("240 clients of three members that may open 128 files: none ends, and who i
   await late.put("late", "v");
 });
 
-test("silent sockets, half requests and upgrades without a greeting keep no client out, and end no member", async () => {
+test("idle sockets, partial requests and upgrades without a handshake lock out no client and crash no member", async () => {
   const running = quorate(
     ...["server", "--dir", temporaryDir(), "--json"],
     ...["--listen-client-urls", "ws://127.0.0.1:0", "--listen-peer-urls", "ws://127.0.0.1:0"],

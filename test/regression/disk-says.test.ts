@@ -1,4 +1,4 @@
-/** A member that cannot use its disk says what to do first. */
+/** When a member cannot use its disk, the error says what to do first. */
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { Node } from "../../src/index.ts";
 import { MAIN, temporaryDir } from "../support/cli.ts";
 import { ROOT, withPackages } from "../support/packages.ts";
 
-/** A command that sees `dir` read-only, in a namespace of its own. */
+/** Runs a command in a mount namespace in which `dir` is read-only. */
 const readOnly = (dir: string, ...command: readonly string[]): readonly string[] => [
   ...["-rm", "sh", "-c", 'mount --bind "$0" "$0" && mount -o remount,ro,bind "$0" && exec "$@"', dir],
   ...command,
@@ -16,24 +16,27 @@ const readOnly = (dir: string, ...command: readonly string[]): readonly string[]
 
 const canMount = spawnSync("unshare", [...readOnly(tmpdir(), "true")]).status === 0;
 
-test.skipIf(!canMount)("a directory on a read-only disk: copy it, then save it (needs unshare)", async () => {
-  const root = temporaryDir();
-  const dir = join(root, "data");
-  const node = await Node.open({ dir });
-  await node.client().put("a", "1");
-  await node.close();
-  const file = join(root, "rescue.snap");
-  const save = [process.execPath, MAIN, "snapshot", "save", file, "--data-dir"];
-  const refused = spawnSync("unshare", [...readOnly(dir, ...save, dir)], { encoding: "utf8" });
-  expect(refused.stderr).toMatch(/read-only.*Copy the directory to another disk, and use the copy/);
-  expect(refused.status).toBe(6);
-  const copy = join(root, "copy");
-  expect(spawnSync("unshare", [...readOnly(dir, "cp", "-a", dir, copy)]).status).toBe(0);
-  expect(spawnSync(save[0]!, [...save.slice(1), copy], { encoding: "utf8" })).toMatchObject({ status: 0 });
-  expect(existsSync(file)).toBe(true);
-});
+test.skipIf(!canMount)(
+  "the error for a read-only directory advises copying it before saving a snapshot (needs unshare)",
+  async () => {
+    const root = temporaryDir();
+    const dir = join(root, "data");
+    const node = await Node.open({ dir });
+    await node.client().put("a", "1");
+    await node.close();
+    const file = join(root, "rescue.snap");
+    const save = [process.execPath, MAIN, "snapshot", "save", file, "--data-dir"];
+    const refused = spawnSync("unshare", [...readOnly(dir, ...save, dir)], { encoding: "utf8" });
+    expect(refused.stderr).toMatch(/read-only.*Copy the directory to another disk, and use the copy/);
+    expect(refused.status).toBe(6);
+    const copy = join(root, "copy");
+    expect(spawnSync("unshare", [...readOnly(dir, "cp", "-a", dir, copy)]).status).toBe(0);
+    expect(spawnSync(save[0]!, [...save.slice(1), copy], { encoding: "utf8" })).toMatchObject({ status: 0 });
+    expect(existsSync(file)).toBe(true);
+  },
+);
 
-test("a program that was deployed without LevelDB hears which package is missing, and nothing is created", () => {
+test("an application deployed without LevelDB gets the name of the missing package, and nothing is created", () => {
   const root = temporaryDir();
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   withPackages(root, ...Object.keys(dependencies).filter((name) => name !== "level"));

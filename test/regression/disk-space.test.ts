@@ -1,4 +1,4 @@
-/** What was deleted, or overwritten and compacted, is free again on the disk. */
+/** Compaction reclaims the disk space of deleted and overwritten values. */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -23,13 +23,13 @@ async function bytesIn(path: string): Promise<number> {
   return bytes;
 }
 
-/** How far the directory lies above what a member at rest may take: twice what is in use, and 64 MiB. */
+/** The bytes by which the directory exceeds the limit for an idle member: twice the size in use, plus 64 MiB. */
 async function excess(client: Client, dir: string): Promise<number> {
   const { result } = await client.request({ kind: "status" });
   return Math.max(0, (await bytesIn(dir)) - 2 * result.dbSizeInUse - SLACK_BYTES);
 }
 
-/** Values that no compression makes smaller. */
+/** An incompressible value. */
 function value(seed: number): Uint8Array {
   const bytes = new Uint8Array(VALUE_BYTES);
   let state = seed + 1;
@@ -53,7 +53,7 @@ async function compactNow(client: Client): Promise<void> {
 
 const soon = { timeout: 20_000, interval: 100 };
 
-test("values that were deleted and compacted leave the disk, and a restart finds it so", async () => {
+test("deleted and compacted values free their disk space, also after a restart", async () => {
   const dir = temporaryDir();
   const node = await openNode({ dir });
   const client = node.client();
@@ -66,7 +66,7 @@ test("values that were deleted and compacted leave the disk, and a restart finds
   await expect.poll(() => excess(again.client(), dir), soon).toBe(0);
 });
 
-test("values that are overwritten again and again take the space of those that are in use", async () => {
+test("repeated overwrites use only the space of the live values", async () => {
   const dir = temporaryDir();
   const node = await openNode({ dir });
   const client = node.client();

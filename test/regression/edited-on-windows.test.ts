@@ -1,6 +1,6 @@
 /**
- * Files that people write by hand, as Windows saves them: an editor puts a byte order mark in front and ends lines with CRLF,
- * and `>` of PowerShell writes UTF-16.
+ * Hand-written files as Windows saves them: editors add a byte order mark and CRLF line ends, and PowerShell's `>`
+ * writes UTF-16.
  */
 import { createHmac, generateKeyPairSync, sign } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -37,7 +37,7 @@ describe.each([
     expect(readSecret(save("secret", `${SECRET}\n`))).toBe(SECRET);
   });
 
-  test("certificates and keys, and a list of authorities made of two files", async () => {
+  test("certificates, keys, and a CA bundle concatenated from two files", async () => {
     const saved = (path: string): string => save(path.replaceAll("/", "-"), read(path));
     const read = (path: string): string => readFileSync(join(certificates.dir, path), "utf8");
     const trustedCaFile = join(dir, "authorities");
@@ -58,7 +58,7 @@ describe.each([
     await client.put("a", "1");
   });
 
-  test("a secret and a public key for the tokens of another program", () => {
+  test("a secret and a public key for externally issued tokens", () => {
     const { publicKey, privateKey } = generateKeyPairSync("ed25519");
     const pem = publicKey.export({ type: "spki", format: "pem" }).toString();
     for (const [alg, key, signer] of [

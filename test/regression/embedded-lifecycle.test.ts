@@ -124,7 +124,7 @@ describe("Node.open", () => {
     });
   }
 
-  test("says without a log for which peers it waits, and throws CANCELLED when its signal aborts", async () => {
+  test("without a logger, warns which peers it waits for, and throws CANCELLED when its signal aborts", async () => {
     const abort = new AbortController();
     const warned = deferred<string>();
     const onWarning = ({ message }: Error) => message.includes("Node.open") && warned.resolve(message);

@@ -1,6 +1,4 @@
-/**
- * An operator keeps the alerts that etcd publishes. Each one has its cause here and fires, on what members of quorate export.
- */
+/** etcd's published alert rules work with quorate's metrics: each alert fires for its cause. */
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { temporaryDir } from "../support/directory.ts";
@@ -14,7 +12,7 @@ if (alerts === undefined) console.warn("etcd's alerts are not tested: they need 
 
 const KEY = "YQ==";
 
-/** Calls of etcd's clients that should be answered within milliseconds. */
+/** etcd API calls that should complete within milliseconds. */
 function asEtcd(cluster: Cluster): void {
   cluster.askAsEtcd("kv/put", { key: KEY, value: KEY });
   cluster.askAsEtcd("kv/range", { key: KEY });
@@ -67,7 +65,7 @@ const WORLDS: readonly (readonly [what: string, alerts: readonly string[], scena
   ],
 ];
 
-/** Quorate gives space back by itself. `test/e2e/deploy/alerts.test.ts` shows this one on a page that a member would have if it could not. */
+/** quorate reclaims space by itself, so `test/e2e/deploy/alerts.test.ts` tests this alert with synthetic metrics. */
 const FRAGMENTED = "etcdDatabaseHighFragmentationRatio warning";
 
 test.skipIf(alerts === undefined)("each of etcd's alerts fires for its cause", { timeout: 180_000 }, async () => {

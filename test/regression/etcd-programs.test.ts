@@ -1,5 +1,6 @@
 /**
- * Programs that were written for etcd, on a member of quorate. Each answer is the one that etcd 3.7.4 gives, unless the test says otherwise.
+ * Requests that applications written for etcd send. Each response matches that of etcd 3.7.4, unless the test says
+ * otherwise.
  */
 import { Etcd3 } from "etcd3";
 import { afterAll, describe, expect, test } from "vitest";
@@ -18,7 +19,7 @@ afterAll(() => {
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64");
 
-/** Over the JSON gateway: the status, and the answer without its header. */
+/** Calls the JSON gateway. Returns the status, and the response without its header. */
 async function post(path: string, body: Json = {}): Promise<readonly [number, Json]> {
   const url = `${member.clientUrl!.replace("ws:", "http:")}/v3/${path}`;
   const response = await fetch(url, { method: "POST", body: JSON.stringify(body) });
@@ -53,14 +54,14 @@ describe("users and roles, while there are none", () => {
   });
 });
 
-test("an update of a member that does not exist says so before it looks at the addresses", async () => {
+test("updating an unknown member fails before its URLs are validated", async () => {
   const unknown = { code: 5, message: "etcdserver: member not found" };
   expect(await post("cluster/member/update")).toMatchObject([404, unknown]);
   expect(await post("cluster/member/update", { ID: "7", peerURLs: ["x"] })).toMatchObject([404, unknown]);
 });
 
-describe("lists of keys without their values", () => {
-  /** etcd leaves the lease out since 3.7, and programs such as Vitess find their locks by it. */
+describe("keys-only ranges", () => {
+  /** etcd omits the lease since 3.7, but applications such as Vitess find their locks by it. */
   test("have the lease of each key, sorted, streamed, in transactions and at old revisions", async () => {
     const { id: ID } = await own.lease.grant(600);
     await own.put("locks/a", "1");
@@ -95,7 +96,7 @@ describe("lists of keys without their values", () => {
   });
 });
 
-test("a count that comes as a stream has no more to give, whatever the limit", async () => {
+test("a streamed count-only range never sets `more`, whatever the limit", async () => {
   for (const name of ["x/1", "x/2"]) await own.put(name, "");
   const stream = grpc.stream("/etcdserverpb.KV/RangeStream", ["RangeRequest", "RangeStreamResponse"]);
   stream.write({ key: base64("x/"), range_end: base64("x0"), count_only: true, limit: 1 });
@@ -108,7 +109,7 @@ test("a count that comes as a stream has no more to give, whatever the limit", a
 describe("alarm calls without a member, as Python's aetcd and etcd3 send them", () => {
   const alarm = { alarm: "NOSPACE" };
 
-  test("raise an alarm that stands for all members", async () => {
+  test("raise a cluster-wide alarm", async () => {
     expect(await post("maintenance/alarm", { action: "ACTIVATE", ...alarm })).toEqual([200, { alarms: [alarm] }]);
     expect(await post("maintenance/alarm")).toEqual([200, { alarms: [alarm] }]);
     expect((await own.alarms.list()).alarms).toEqual([{ member: 0n, alarm: "nospace" }]);
@@ -116,8 +117,8 @@ describe("alarm calls without a member, as Python's aetcd and etcd3 send them", 
     await expect(own.put("a", "1")).rejects.toMatchObject({ code: "NO_SPACE" });
   });
 
-  /** etcd releases only the alarm that names no member. Its clients document that all are released. */
-  test("release the alarms of all members", async () => {
+  /** etcd disarms only the alarm without a member id. Its clients document that all are disarmed. */
+  test("disarm the alarms of all members", async () => {
     const one = { memberID: "5", ...alarm };
     await post("maintenance/alarm", { action: "ACTIVATE", ...one });
     expect(await post("maintenance/alarm", { action: "DEACTIVATE", alarm: "CORRUPT" })).toEqual([200, {}]);

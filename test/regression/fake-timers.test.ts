@@ -1,4 +1,4 @@
-/** Programs test with timers that stand still. A member beside such a test works on, by the machine's time. */
+/** Applications test with fake timers. An embedded member must keep running on real time. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, Mutex, Node, Session } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
@@ -6,7 +6,7 @@ import { temporaryDir } from "../support/directory.ts";
 /** Far more than a member needs, and less than one that waits for a fake timer. */
 const ENOUGH_MS = 15_000;
 
-/** All that vitest can replace, so also what it leaves alone by default and jest does not. */
+/** Everything that vitest can fake, including what only jest fakes by default. */
 const TIMERS = [
   ...(["setTimeout", "clearTimeout", "setInterval", "clearInterval", "setImmediate", "clearImmediate"] as const),
   ...(["queueMicrotask", "performance", "hrtime", "Date"] as const),
@@ -19,7 +19,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-test("a member with a directory opens, answers and closes while timers are faked", { timeout: ENOUGH_MS }, async () => {
+test("a member with a directory opens, serves and closes while timers are faked", { timeout: ENOUGH_MS }, async () => {
   const dir = temporaryDir();
   await using node = await Node.open({ dir });
   const client = node.client();
@@ -45,7 +45,7 @@ test("clients over both protocols write, watch and hold locks while timers are f
   }
 });
 
-test("a member works that is loaded when timers are faked already", { timeout: ENOUGH_MS }, async () => {
+test("a member works if it is imported after timers are faked", { timeout: ENOUGH_MS }, async () => {
   vi.resetModules();
   const late = await import("../../src/index.ts");
   await using node = await late.Node.open();

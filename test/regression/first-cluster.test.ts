@@ -1,9 +1,11 @@
-/** `quorate cluster` that is started several times at once: a second click, or a process manager with several instances. */
+/**
+ * `quorate cluster` started several times at once, as by a double click or a process manager with several instances.
+ */
 import { expect, it } from "vitest";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { start, temporaryDir } from "../support/cli.ts";
 
-it("of several clusters that start at once in one new directory, one runs, and the others hear that it is in use", async () => {
+it("one of several clusters started at once in a new directory runs, and the others report that it is in use", async () => {
   const dir = temporaryDir();
   const port = String(await freeBlock(6));
   const commands = Array.from({ length: 3 }, () => start(["cluster", "--dir", dir, "--base-port", port]));

@@ -1,4 +1,4 @@
-/** The first hour with the command line: what is typed wrong changes nothing, and what is typed right does what it says. */
+/** A new user's first CLI commands: mistakes change nothing, and correct commands do what they say. */
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -17,8 +17,8 @@ async function member(dir?: string) {
   return { client, endpoints, run };
 }
 
-describe("what is typed wrong changes nothing", () => {
-  it("a put without a value and with nothing on stdin is refused", async () => {
+describe("a mistyped command changes nothing", () => {
+  it("a put without a value and with empty stdin is rejected", async () => {
     const { client, run } = await member();
     expect(await run(["put", "a"])).toMatchObject({
       code: 128,
@@ -28,7 +28,7 @@ describe("what is typed wrong changes nothing", () => {
     expect((await client.get("a")).kvs[0]?.text()).toBe("1");
   });
 
-  it("a format that a command cannot print is refused before anything is sent", async () => {
+  it("an unsupported output format is rejected before anything is sent", async () => {
     const { client, run } = await member();
     const { header } = await client.get("a");
     const { id } = await client.lease.grant(600);
@@ -51,13 +51,13 @@ describe("what is typed wrong changes nothing", () => {
     expect((await client.get("a", { revision: 1 })).kvs).toEqual([]);
   });
 
-  it("values alone are refused in a format that has more", async () => {
+  it("--print-value-only is rejected with JSON output", async () => {
     const { run } = await member();
     const ran = await run(["get", "a", "-w", "json", "--print-value-only"]);
     expect(ran).toMatchObject({ code: 128, stdout: "", stderr: expect.stringContaining("print-value-only") });
   });
 
-  it("a lock whose name is an unset variable does not take the command's words for it", async () => {
+  it("a lock with a missing name does not use the command as its name", async () => {
     const { run } = await member();
     const ran = await run(["lock", "--", "echo", "sh", "-c", "true"]);
     expect(ran).toMatchObject({ code: 128, stdout: "", stderr: expect.stringContaining("a lock needs a name") });
@@ -69,8 +69,8 @@ describe("what is typed wrong changes nothing", () => {
   });
 });
 
-describe("etcdctl's habits", () => {
-  it("a count is one number", async () => {
+describe("etcdctl conventions", () => {
+  it("--count-only prints one number", async () => {
     const { client, run } = await member();
     await client.put("b", "2");
     const count = ["get", "", "--prefix", "--count-only"];
@@ -78,13 +78,13 @@ describe("etcdctl's habits", () => {
     expect(JSON.parse((await run([...count, "-w", "json"])).stdout)).toEqual({ header: expect.anything(), count: 2 });
   });
 
-  it("compact is compaction", async () => {
+  it("compact is an alias of compaction", async () => {
     const { client, run } = await member();
     const { header } = await client.put("a", "2");
     expect(await run(["compact", String(header.revision)])).toMatchObject({ code: 0, stderr: "" });
   });
 
-  it("its variables are read where they mean the same", async () => {
+  it("ETCDCTL_ variables are read where they mean the same", async () => {
     const { endpoints } = await member();
     const env = { ETCDCTL_API: "3", ETCDCTL_ENDPOINTS: `http://${endpoints}`, ETCDCTL_WRITE_OUT: "json" };
     const ran = await quorate(["get", "a"], { env });
@@ -95,7 +95,7 @@ describe("etcdctl's habits", () => {
     ["ETCDCTL_USER", "--user"],
     ["ETCDCTL_PASSWORD", "--user"],
     ["ETCDCTL_DISCOVERY_SRV", "--endpoints"],
-  ])("%s alone ends in an error that says what to do, and is not passed over", async (name, named) => {
+  ])("%s alone is not ignored, and fails with a hint", async (name, named) => {
     const { run } = await member();
     const ran = await run(["get", "a"], { env: { [name]: "root" } });
     expect(ran).toMatchObject({ code: 128, stdout: "", stderr: expect.stringContaining(named) });
@@ -119,7 +119,7 @@ it("Ctrl-C ends a watch without an error", async () => {
   expect((await watching.ended).stderr).toBe("");
 });
 
-it("commands with the names of other tools are explained", async () => {
+it("command names from other tools get a hint", async () => {
   const meant = { ls: "tree", keys: "get --prefix", delete: "del", set: "put" };
   for (const [name, command] of Object.entries(meant)) {
     const { code, stderr } = await quorate([name, "a"]);
@@ -153,10 +153,10 @@ it.skipIf(!hasScript)(
   },
 );
 
-it.skipIf(!hasScript)("the bar of a snapshot that was saved ends at 100 %", async () => {
+it.skipIf(!hasScript)("the progress bar of a saved snapshot ends at 100 %", async () => {
   const dir = temporaryDir();
   const { client, endpoints } = await member(join(dir, "data"));
-  // What was deleted is on the disk for a while, and not in the snapshot.
+  // Deleted values stay on the disk for a while, but are not in the snapshot.
   for (let i = 0; i < 20; i++) await client.put("large", randomBytes(100_000));
   const { header } = await client.delete("large");
   await client.compact(header.revision, { physical: true });

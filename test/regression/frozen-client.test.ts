@@ -1,6 +1,6 @@
 /**
- * A frozen function or a sleeping laptop: the client's process stands still for a while. Meanwhile its connections are
- * dropped somewhere on the way, and nobody tells the client.
+ * The client's process is paused, as in a frozen serverless function or a sleeping laptop. Meanwhile the network drops
+ * its connections silently.
  */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { SimulatedCluster } from "../../src/testing/index.ts";
@@ -8,7 +8,7 @@ import type { Connection } from "../../src/transport/network.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
 import { Story } from "../support/story.ts";
 
-/** A connection that swallows everything once `isDead` says so. */
+/** A connection that drops all traffic once `isDead` returns true. */
 function droppable(inner: Connection, isDead: () => boolean): Connection {
   const outer: Connection = {
     remote: inner.remote,
@@ -29,7 +29,7 @@ describe.each([
   ["three members", 3],
   ["one address", 1],
 ])("%s", (_, nodes) => {
-  test.each([true, false])("the first calls take less than a second (numbered writes: %s)", async (exactlyOnce) => {
+  test.each([true, false])("the first calls take less than a second (exactlyOnce: %s)", async (exactlyOnce) => {
     const story = await new Story(61, { nodes }).ready();
     const { world, cluster } = story;
     let thaws = 0;

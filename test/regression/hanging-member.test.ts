@@ -1,4 +1,4 @@
-/** Somebody stops a cluster in which one member hangs. */
+/** Shutdown of a cluster in which one member hangs. */
 import { expect, onTestFinished, test } from "vitest";
 import { isAlive, startCluster, temporaryDir } from "../support/cli.ts";
 

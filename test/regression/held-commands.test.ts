@@ -1,4 +1,4 @@
-/** What runs under a lock ends with it: `quorate lock x -- command`, and `quorate watch k -- command`. */
+/** A subprocess must not outlive its lock or watch: `quorate lock x -- command` and `quorate watch k -- command`. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
@@ -24,7 +24,7 @@ async function ranAtRelease(client: Client, name: string, work: number): Promise
   throw new Error("the watch ended");
 }
 
-/** A folder with quorate installed, as `npx` expects it. */
+/** A directory with quorate installed, as `npx` expects it. */
 function installed(): string {
   const cwd = temporaryDir();
   const bin = join(cwd, "node_modules/.bin");
@@ -46,7 +46,7 @@ async function renewed(client: Client): Promise<void> {
 
 describe("quorate lock", () => {
   it.each(["SIGTERM", "SIGHUP", "SIGQUIT", "SIGINT"] as const)(
-    "on %s the whole group has ended before the lock is released",
+    "on %s the whole process group exits before the lock is released",
     async (signal) => {
       const { client, run } = await member();
       const holder = run("lock", "x", "--", "sh", "-c", working("wait"));
@@ -68,7 +68,7 @@ describe("quorate lock", () => {
     expect((await watch.next()).value?.events).toHaveLength(1);
   });
 
-  it("ends a command that ignores SIGTERM, and what it started", async () => {
+  it("kills a command that ignores SIGTERM, and its children", async () => {
     const { client, run } = await member();
     const holder = run("lock", "x", "--", "sh", "-c", `trap "" TERM; ${working("wait; wait")}`);
     const work = await workOf(holder);
@@ -78,7 +78,7 @@ describe("quorate lock", () => {
     await holder.ended;
   });
 
-  it("ends what a command left behind before it releases the lock, and keeps the command's exit code", async () => {
+  it("kills a command's leftover processes before it releases the lock, and keeps the command's exit code", async () => {
     const { client, run } = await member();
     const holder = run("lock", "x", "--", "sh", "-c", working("exit 7"));
     const work = await workOf(holder);
@@ -86,9 +86,9 @@ describe("quorate lock", () => {
     expect(await holder.ended).toMatchObject({ code: 7, stderr: "" });
   });
 
-  it("kills the whole group at once when the lease is revoked", async () => {
+  it("kills the whole process group at once when the lease is revoked", async () => {
     const { client, run } = await member();
-    // It could take its time, as SIGTERM does not end it.
+    // The command ignores SIGTERM, so only SIGKILL stops it.
     const holder = run("lock", "x", "--ttl", "600", "--", "sh", "-c", `trap "" TERM; ${working("wait")}`);
     const work = await workOf(holder);
     for (const lease of (await client.lease.list()).leases) await client.lease.revoke(lease);
@@ -96,7 +96,7 @@ describe("quorate lock", () => {
     expect(await holder.ended).toMatchObject({ code: 1, stderr: "Error: session expired\n" });
   });
 
-  it("asks the command to end before the session does, and kills it by then", async () => {
+  it("sends SIGTERM before the session expires, and SIGKILL by the expiry", async () => {
     const { node, run } = await member();
     const holder = run(
       "lock",
@@ -130,7 +130,7 @@ describe("quorate lock", () => {
 
 describe("quorate watch", () => {
   it.each(["SIGTERM", "SIGHUP", "SIGQUIT", "SIGINT"] as const)(
-    "%s ends the command of an event, and what it started",
+    "%s stops the command of an event, and its children",
     async (signal) => {
       const { client, run } = await member();
       await client.put("k", "1");

@@ -1,4 +1,4 @@
-/** What the docs say about clients in frameworks, edge functions and test runners, taken word for word. */
+/** Runs the docs' code for frameworks, edge functions and test runners literally. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
@@ -12,13 +12,13 @@ import { binaryOf, installed, nodeOf } from "../support/registry.ts";
 
 const PATIENT = { timeout: 600_000 };
 
-/** The first code after these words. */
+/** The first code block after these words. */
 function pieceOf(page: string, words: string): string {
   const [, after] = readFileSync(join(ROOT, "docs/guide", page), "utf8").split(words);
   return /```\w+\n([\s\S]*?)```/.exec(after ?? expect.fail(`no "${words}" in ${page}`))![1]!;
 }
 
-/** What the page says of Valtio: other names for the same steps. */
+/** The guide's substitutions for Valtio. */
 const VALTIO = {
   "{ markRaw, reactive }": "{ proxy, ref }",
   "reactive(": "proxy(",
@@ -85,7 +85,7 @@ it("an edge function opens a client for each request", PATIENT, async ({ skip })
   expect(await Promise.all([ask(), ask(), ask()])).toEqual(["hello", "hello", "hello"]);
 });
 
-it("Jest tests a page's code, with jsdom", PATIENT, async ({ skip }) => {
+it("Jest tests browser code with jsdom", PATIENT, async ({ skip }) => {
   const tools = await installed("jest@30.5.2", "jest-environment-jsdom@30.5.2", "jest-fixed-jsdom@0.0.11");
   if (tools === undefined) return skip("needs Jest from npm's registry");
   const dir = temporaryDir();
@@ -108,7 +108,7 @@ it("Jest tests a page's code, with jsdom", PATIENT, async ({ skip }) => {
   await run(dir, "node", "node_modules/jest/bin/jest.js", "--watchman=false");
 });
 
-it("code that a framework loads again after an edit goes on with the open member", async () => {
+it("hot-reloaded code reuses the open member", async () => {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
   writeFileSync(join(dir, "member.mjs"), pieceOf("embedding.md", "## In Next.js and other frameworks"));
@@ -123,7 +123,7 @@ it("code that a framework loads again after an edit goes on with the open member
   expect(await run(dir, "node", "program.mjs")).toMatch(/^hello\n.*keep the member in `globalThis`\n$/);
 });
 
-it("a program that was bundled with LevelDB, as by Next.js, names the setting", async () => {
+it("the error for a bundled LevelDB, as in Next.js, names the setting to change", async () => {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
   const contents = `import { Node } from "quorate"; Node.open({ dir: "data" }).catch((error) => console.log(error.message));`;
@@ -132,7 +132,7 @@ it("a program that was bundled with LevelDB, as by Next.js, names the setting", 
   expect(await run(dir, "node", outfile)).toContain('in Next.js: set serverExternalPackages: ["quorate"]');
 });
 
-it("Angular does not wait for an open client that has nothing to do", PATIENT, async ({ skip }) => {
+it("Angular does not wait for an idle client", PATIENT, async ({ skip }) => {
   // From this release on, Node.js has the `WebSocket` of browsers.
   const [tools, newer] = [await installed("zone.js@0.16.3"), await nodeOf("24.24.0")];
   if (tools === undefined || newer === undefined) return skip("needs zone.js and Node.js 24 from npm's registry");

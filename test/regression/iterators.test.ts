@@ -1,4 +1,4 @@
-/** Loops over the client's iterators: they yield to the event loop, end when they are left, and pin no memory. */
+/** The client's iterators yield to the event loop, stop when the loop exits, and pin no memory. */
 import { Readable } from "node:stream";
 import { describe, expect, test } from "vitest";
 import { type Client, ConfigWatcher, compare, observeElection, op, Session, stm, withLock } from "../../src/index.ts";

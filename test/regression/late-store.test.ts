@@ -1,6 +1,6 @@
 /**
- * A program starts before its store (docker compose, a machine that boots), or the only member restarts. The calls of the
- * program have 20 s, and the store is back after 12 s.
+ * An application starts before its store (docker compose, a booting machine), or the only member restarts. Calls have a
+ * 20 s timeout, and the store is back after 12 s.
  */
 import { expect, it, onTestFinished } from "vitest";
 import { type Client, ConfigWatcher, initializeOnce, putEphemeral, Session, withLock } from "../../src/index.ts";
@@ -11,7 +11,7 @@ import { Story } from "../support/story.ts";
 
 const call = { timeoutMs: 20_000 };
 
-it("its calls wait for the store, as long as their own time allows", async () => {
+it("calls wait for the store until their timeout", async () => {
   const story = await new Story(51, { nodes: 1 }).ready();
   const { world, cluster } = story;
   const open = async (name: string): Promise<Client> => {
@@ -46,7 +46,7 @@ it("its calls wait for the store, as long as their own time allows", async () =>
   cluster.start("n1");
   expect(new Set(await story.settle(ends))).toEqual(new Set(["done"]));
 
-  // A call that has no time of its own has 5 s, and says what it has waited for.
+  // The default timeout is 5 s, and the error says what the call waited for.
   cluster.kill("n1", "process");
   const begun = story.now;
   const error = await story.settle(early.get("a").catch((reason: unknown) => reason));

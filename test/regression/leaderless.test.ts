@@ -1,6 +1,6 @@
 /**
- * Callers that ask for a leader, as Go's client does for watches and leases, at a member that has just started. Go's client
- * ends a watch for good when it hears that there is no leader.
+ * Streams that require a leader, as the Go client's watches and leases do, on a member that has just started. The Go
+ * client closes a watch permanently on "no leader".
  */
 import { join } from "node:path";
 import { expect, it } from "vitest";
@@ -10,7 +10,7 @@ import { temporaryDir } from "../support/cli.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { openNode } from "../support/node.ts";
 
-it("a member that has started and knows no leader yet takes them, and serves them once there is one", async () => {
+it("a member without a leader yet accepts the streams, and serves them once there is one", async () => {
   const dir = temporaryDir();
   const port = await freeBlock(2);
   const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
@@ -23,7 +23,7 @@ it("a member that has started and knows no leader yet takes them, and serves the
   const { id } = await before[0]!.client().lease.grant(600);
   for (const node of before) await node.close({ transferLeadership: false });
 
-  // The streams end after three of these, and a busy machine may take a while to open the other member.
+  // The streams fail after three election timeouts, and a busy machine may be slow to open the other member.
   const timeoutMs = 2_000;
   const alone = await open("n1", timeoutMs);
   const url = alone.clientUrl!.replace("ws:", "http:");

@@ -1,4 +1,4 @@
-/** A member that could not be opened, or was closed, leaves nothing: its process ends by itself. */
+/** A member that failed to open, or was closed, leaks nothing: its process exits by itself. */
 import { expect, test } from "vitest";
 import { run } from "../support/program.ts";
 
@@ -9,9 +9,9 @@ interface Left {
   readonly again: string;
 }
 
-test("Node.open fails by name in every way, leaves no timer, socket or lock, and the process ends", async () => {
+test("every failure of Node.open has an error code and leaks no timer, socket or lock", async () => {
   const { child, ended } = run("failing-opens.ts");
-  // By its own word it is through: whatever keeps the process from ending now was left behind.
+  // The script has finished. Anything that keeps the process alive now is a leak.
   let lateness: NodeJS.Timeout | undefined;
   child.stdout?.on("data", (data: Buffer) => {
     if (data.toString().includes('"over"')) lateness = setTimeout(() => child.kill("SIGKILL"), 15_000);

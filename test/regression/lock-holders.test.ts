@@ -1,4 +1,7 @@
-/** What the holder of a lock, a leadership or a registered key is told, and what its caller's limits may not cancel. */
+/**
+ * How the holder of a lock, a leadership or an ephemeral key learns that it is lost, and what the caller's timeout or
+ * signal must not cancel.
+ */
 import { getEventListeners } from "node:events";
 import { describe, expect, test, vi } from "vitest";
 import {
@@ -36,7 +39,7 @@ function partition(stage: Stage, machine: string): () => void {
   };
 }
 
-describe("when somebody deletes the key", () => {
+describe("when the key is deleted", () => {
   test("the leader's signal aborts, and it campaigns again", async () => {
     const { stage, client, operator } = await open(1);
     const signals: AbortSignal[] = [];
@@ -55,7 +58,7 @@ describe("when somebody deletes the key", () => {
     await stage.settle(leading);
   });
 
-  test("the signals of a Mutex and an Election abort, their session lives on, and they can acquire again", async () => {
+  test("the signals of a Mutex and an Election abort, their session survives, and they can acquire again", async () => {
     const { stage, client, operator } = await open(2);
     const session = await stage.settle(Session.open(client));
     const [mutex, election] = [new Mutex(session, "q/m"), new Election(session, "q/e")];
@@ -72,7 +75,7 @@ describe("when somebody deletes the key", () => {
     expect(aborted()).toEqual([false, false]);
   });
 
-  test("a holder whose watch has missed it in a compaction still notices", async () => {
+  test("a holder notices even if a compaction has removed the event", async () => {
     const { stage, client, operator } = await open(3);
     const lock = await stage.settle(acquireLock(client, "m", { ttl: 30 }));
     const heal = partition(stage, "client0");
@@ -88,7 +91,7 @@ describe("when somebody deletes the key", () => {
     expect(lock.signal.reason.message).toContain("was deleted");
   });
 
-  test("a holder whose keep-alives succeed, but that hears nothing of its key, gives up within the TTL", async () => {
+  test("a holder whose keep-alives succeed but that cannot check its key gives up within the TTL", async () => {
     const { stage, client } = await open(4);
     const lock = await stage.settle(acquireLock(client, "m", { ttl: 5 }));
     await stage.world.runFor(20_000);
@@ -99,7 +102,7 @@ describe("when somebody deletes the key", () => {
     expect(lock.session.signal.aborted).toBe(false);
   });
 
-  test("a registered key comes back, and a key that another process has taken aborts the signal", async () => {
+  test("an ephemeral key is recreated, or its signal aborts if another process has taken it", async () => {
     const { stage, client, operator } = await open(5);
     const here = await stage.settle(putEphemeral(client, "services/7", "a:1"));
     await stage.settle(operator.delete("services/7"));
@@ -178,7 +181,7 @@ test("initializeOnce does not start the job if it lost the lock while it read th
 });
 
 describe('after its function has run, no error says "rejected"', () => {
-  test("lead", async () => {
+  test("withLeadership", async () => {
     const { stage, client } = await open(10);
     const job = (held: LockHandle) => {
       partition(stage, "client0");
@@ -235,7 +238,7 @@ describe("a lock that would wait for a lock with a longer name", () => {
   });
 });
 
-test("a put with a ttl whose lease grant gets no response says that the key was not written", async () => {
+test("a put with a ttl whose lease grant gets no response reports that the key was not written", async () => {
   const { stage, client, operator } = await open(14);
   await stage.settle(client.put("registered", ""));
   for (const name of stage.cluster.names) stage.world.network.cut(name, "client0");

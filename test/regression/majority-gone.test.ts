@@ -1,4 +1,4 @@
-/** On the bad day the operator must hear which members are missing, not that a time is over. */
+/** After quorum loss, errors must name the missing members, not just report a timeout. */
 import { expect, test } from "vitest";
 import { type Client, connect, Node } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
@@ -17,7 +17,7 @@ async function three(): Promise<readonly Node[]> {
   );
 }
 
-test("without a majority, calls and commands say which members must run", async () => {
+test("without a quorum, calls and commands name the members that must be started", async () => {
   const [n1, n2, n3] = await three();
   await using node = n2!;
   const endpoint = node.clientUrl!;
@@ -55,7 +55,7 @@ test("without a majority, calls and commands say which members must run", async 
     expect(stderr).toContain("docs/operations/deployment.md#recover-from-quorum-loss");
   }
   expect((await quorate(["endpoint", "status", ...limits])).stderr).toContain(MISSING);
-  // These commands wait for the majority, and say so.
+  // These commands wait for the quorum, and report that.
   for (const words of [
     ["watch", "a"],
     ["elect", "--listen", "a"],
@@ -65,13 +65,13 @@ test("without a majority, calls and commands say which members must run", async 
     running.child.kill("SIGINT");
     await running.ended;
   }
-  // What programs read stays etcd's.
+  // Machine-readable output keeps etcd's text.
   const health = ["endpoint", "health", "-w", "json", "--endpoints", endpoint];
   const { stdout } = await quorate([...health, "--command-timeout", "2s"]);
   expect(JSON.parse(stdout)).toMatchObject([{ health: false, error: "etcdserver: request timed out" }]);
 });
 
-test("a full store and a missing member: the command says what to do", async () => {
+test("commands give advice for a full store and for a missing member", async () => {
   await using full = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", quotaBackendBytes: 20_000 });
   const [n1, n2, n3] = await three();
   await using one = n1!;

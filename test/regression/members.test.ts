@@ -1,4 +1,7 @@
-/** A directory says who its member is. The list of members that it is started with is for its first start, and for addresses. */
+/**
+ * A member's identity comes from its data directory. The configured member list is used only for the first start, and
+ * for addresses.
+ */
 import { mkdtemp, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -34,7 +37,7 @@ class Town {
     return join(this.root, name);
   }
 
-  /** Started with these members in its list. */
+  /** Starts the member with this member list. */
   async start(name: string, peers: Peers, more: NodeOptions = {}): Promise<Node> {
     const listenPeerUrl = this.all.find((peer) => peer.name === name)!.peerUrl;
     const signal = AbortSignal.timeout(TIMEOUT_MS);
@@ -73,7 +76,7 @@ async function refusal(opening: Promise<Node>): Promise<string> {
   return StoreError.is(error) ? `${error.code} ${error.message}` : String(error);
 }
 
-test("a list brought up to date after `member add` starts old members and the new one, then and later", async () => {
+test("a member list updated after `member add` starts the old members and the new one, also after restarts", async () => {
   const town = await Town.plan(3);
   const [first] = await town.begin(2);
   await town.add(first!, "n3");
@@ -85,14 +88,14 @@ test("a list brought up to date after `member add` starts old members and the ne
   }
 }, 60_000);
 
-test("a shorter list, and one with a stranger in it, start a healthy member too", async () => {
+test("a healthy member also starts with a shorter list, or with an unknown member in it", async () => {
   const town = await Town.plan(4);
   await town.begin(3);
   await town.stop();
   const two = await Promise.all(["n1", "n2"].map((name) => town.start(name, town.all.slice(0, 2))));
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
   expect(await valueAt(await town.start("n3", town.all))).toBe("1");
-  // The stranger itself is told how it could belong to the cluster, also with a list that does not have it.
+  // The unknown member gets an error that says how to join, whether or not the list includes it.
   expect(await refusal(town.start("n4", town.all.slice(0, 3)))).toMatch(
     /BAD_CONFIG .*`quorate member add n4` .* this list$/,
   );
@@ -116,12 +119,12 @@ test("a member that was removed and added again under its name starts as before,
   const port = await freeBlock(3);
   const moved = town.all.map(({ name }, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
   const open = (name: string, i: number) => town.start(name, moved, { listenPeerUrl: moved[i]!.peerUrl });
-  // Without the first one: the others must find each other by themselves.
+  // Without the first member, the others must find each other by themselves.
   const two = await Promise.all([open("n2", 1), open("n3", 2)]);
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
 }, 60_000);
 
-test("another member's directory is refused by name", async () => {
+test("another member's directory is rejected with a specific error", async () => {
   const town = await Town.plan(3);
   const [first] = await town.begin(2);
   await town.add(first!, "n3");
@@ -151,7 +154,7 @@ test("a member that was not restored with its cluster does not serve an empty st
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
 }, 60_000);
 
-test("a member without an address for others refuses a second one, which could never reach it", async () => {
+test("a member without a peer URL rejects adding a second member, which could never reach it", async () => {
   await using node = await Node.open();
   const client = node.client();
   const added = client.members.add(["ws://127.0.0.1:1"]);
@@ -159,7 +162,7 @@ test("a member without an address for others refuses a second one, which could n
   await client.put("a", "1");
 });
 
-test("the second member was added with a wrong address: the steps in docs/operations/troubleshooting.md bring it in", async () => {
+test("the steps in docs/operations/troubleshooting.md fix a second member that was added with a wrong address", async () => {
   const town = await Town.plan(3);
   const [first, second, wrong] = town.all.map(({ peerUrl }) => peerUrl);
   const open = (name: string, listenPeerUrl: string, more: NodeOptions = {}): Promise<Node> =>
@@ -176,7 +179,7 @@ test("the second member was added with a wrong address: the steps in docs/operat
   expect(await valueAt(both[1]!)).toBe("1");
 }, 60_000);
 
-test("if a machine has a new name, the error says how its member goes on with its data", async () => {
+test("after a host is renamed, the error says how its member can keep its data", async () => {
   const town = await Town.plan(2);
   await town.begin(2);
   await town.stop();
@@ -186,7 +189,7 @@ test("if a machine has a new name, the error says how its member goes on with it
   expect(await refusal(opening)).toMatch(/^DATA_DIR_MISMATCH .*To keep using its data, start it as n1/);
 }, 60_000);
 
-test("a script that adds a member again, because its first run was interrupted, hears how to go on", async () => {
+test("repeating an interrupted `member add` gives an error that says how to continue", async () => {
   const town = await Town.plan(2);
   const node = await town.start("n1", town.all.slice(0, 1), { listenClientUrl: "ws://127.0.0.1:0" });
   const [, { peerUrl }] = town.all as [Peers[0], Peers[0]];

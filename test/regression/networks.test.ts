@@ -1,11 +1,11 @@
-/** Machines in networks without a way out, or with IPv6 addresses only. */
+/** Machines in networks without a default route, or with only IPv6 addresses. */
 import { spawnSync } from "node:child_process";
 import { expect, it } from "vitest";
 import { run } from "../support/program.ts";
 
 const canIsolate = spawnSync("unshare", ["-rn", "ip", "link", "set", "lo", "up"]).status === 0;
 
-/** A network with one interface. It has these addresses, and no route that leads elsewhere. */
+/** Sets up a network namespace with one interface, these addresses, and no default route. */
 function network(addresses: readonly string[]): string {
   const add = addresses.map((address) => `ip addr add ${address} dev eth0${address.includes(":") ? " nodad" : ""}`);
   const commands = [
@@ -22,7 +22,7 @@ it.skipIf(!canIsolate).each([
   ["ws://[::]:7400", ["fd00::1/64", "10.9.9.1/24"], "ws://10.9.9.1:7400"],
   ["ws://0.0.0.0:7400", ["fd00::1/64"], "ws://[fd00::1]:7400"],
 ])(
-  "a member at %s of a machine that has %s tells clients an address at which it answers (needs unshare and ip)",
+  "a member at %s on a machine with %s advertises a reachable address (needs unshare and ip)",
   async (listen, addresses, told) => {
     const { stdout, stderr } = await run("told-address.ts", [listen], { setUp: network(addresses) }).ended;
     expect(stdout, stderr).toBe(told);

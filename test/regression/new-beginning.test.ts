@@ -1,6 +1,6 @@
 /**
- * All data of a cluster is thrown away, and the cluster starts again with the same settings: `docker compose down -v` and
- * `up`. Programs that stay connected still know revisions of the old store.
+ * A cluster is wiped and started again with the same settings: `docker compose down -v` and `up`. Clients that stay
+ * connected still hold revisions of the old store.
  */
 import { expect, it, onTestFinished } from "vitest";
 import {
@@ -24,7 +24,7 @@ class Beginning extends Story {
     return client;
   }
 
-  /** Throws all data away, and starts these members. */
+  /** Wipes all data, and starts these members. */
   async again(names: readonly string[] = this.cluster.names): Promise<void> {
     for (const name of this.cluster.names) this.cluster.kill(name, "process");
     for (const name of this.cluster.names) this.world.host(name).replaceDisk();
@@ -33,7 +33,7 @@ class Beginning extends Story {
   }
 }
 
-it("everybody who follows the old store hears of it, and nobody goes on with changes of the new one", async () => {
+it("all followers of the old store get an error, and none receives changes of the new one", async () => {
   const story = await new Beginning(41).ready();
   const { world } = story;
   const old = await story.client("old");
@@ -59,7 +59,7 @@ it("everybody who follows the old store hears of it, and nobody goes on with cha
     "waiting for a lock": new Mutex(waiting, "lock").lock(),
   };
   const codes = Promise.all(Object.entries(ends).map(async ([who, end]) => [who, (await failure(end)).code]));
-  codes.catch(() => {}); // On an old source nobody hears of it, and the world ends the test.
+  codes.catch(() => {}); // Without the fix no error arrives, and the simulation ends the test.
 
   await story.again();
   const young = await story.client("young");
@@ -71,7 +71,7 @@ it("everybody who follows the old store hears of it, and nobody goes on with cha
     observeElection: "CLUSTER_MISMATCH",
     "waiting for a lock": expect.stringMatching(/^(CLUSTER_MISMATCH|SESSION_LOST)$/),
   });
-  // Somebody else may take the lock at once. So the sessions end with their next renewal, and do not live for a whole TTL.
+  // Another client can take the lock at once. So the sessions must fail at their next renewal, not after a full TTL.
   const isOver = (): boolean => session.signal.aborted && presence.signal.aborted;
   expect(await world.until(isOver, (session.ttl * 1_000) / 3)).toBe(true);
   expect(presence.signal.reason).toMatchObject({ code: "CLUSTER_MISMATCH" });
@@ -79,7 +79,7 @@ it("everybody who follows the old store hears of it, and nobody goes on with cha
   expect(await story.settle(failure(page))).toMatchObject({ code: "CLUSTER_MISMATCH", outcome: "rejected" });
 });
 
-it("a client hears of it also if one of its addresses never answers again", async () => {
+it("a client notices even if one of its endpoints never responds again", async () => {
   const story = await new Beginning(42).ready();
   const old = await story.client("old");
   await story.settle(old.put("a", "1"));

@@ -1,6 +1,4 @@
-/**
- * Clients of gRPC that may not come in. They show only what their call is answered, so the reason has to stand there.
- */
+/** gRPC clients that fail the TLS requirements. They show only the call's status, so the reason must be in it. */
 import { readFileSync } from "node:fs";
 import { Etcd3 } from "etcd3";
 import { afterAll, expect, test } from "vitest";
@@ -14,7 +12,7 @@ afterAll(() => certs.remove());
 const member = await openNode({ listenClientUrl: "wss://127.0.0.1:0", tls: certs.member }, afterAll);
 const { host } = new URL(member.clientUrl!);
 
-test("npm's etcd3 hears that a certificate is needed, and so does quorate's own client by gRPC", async () => {
+test("npm's etcd3 and quorate's client over gRPC report that a certificate is required", async () => {
   const rootCertificate = readFileSync(certs.client.trustedCaFile);
   const client = new Etcd3({ hosts: `https://${host}`, credentials: { rootCertificate } });
   await expect(client.get("a")).rejects.toThrow("a certificate is required");
@@ -30,7 +28,7 @@ test("npm's etcd3 hears that a certificate is needed, and so does quorate's own 
   await own.close();
 });
 
-test("a client that speaks no TLS hears that it must", async () => {
+test("a plaintext client gets an error that TLS is required", async () => {
   using client = new GrpcClient(host);
   const call = client.call("/etcdserverpb.KV/Range", ["RangeRequest", "RangeResponse"]);
   await expect(call).rejects.toMatchObject({ code: 16, details: expect.stringMatching("this port requires TLS") });

@@ -1,4 +1,4 @@
-/** One address in front of several members: a client must not stay with one that cannot serve it. */
+/** A load balancer in front of several members: a client must not stay with a member that cannot serve it. */
 import { expect, it } from "vitest";
 import { type Client, type Node, observeElection, Session } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
@@ -29,7 +29,7 @@ async function withLearner(): Promise<{ readonly voter: Node; readonly learner: 
   return { voter, learner };
 }
 
-it("calls, watches and sessions leave a learner behind", async () => {
+it("calls, watches and sessions move away from a learner", async () => {
   const { voter, learner } = await withLearner();
   // The first connections of each client lead to the learner.
   const front = (): Promise<Pipe> => Pipe.open((connection) => portOf(connection < 3 ? learner : voter));
@@ -51,11 +51,11 @@ it("calls, watches and sessions leave a learner behind", async () => {
   expect(session.signal.aborted).toBe(false);
 });
 
-it("calls, watches and sessions leave a voter that is cut off from the others", async () => {
+it("calls, watches and sessions move away from a partitioned voter", async () => {
   const ports = await freeBlock(3);
   const peers = [0, 1, 2].map((i) => ({ name: `n${i + 1}`, peerUrl: `ws://127.0.0.1:${ports + i}` }));
   const pipes: Pipe[] = [];
-  /** Whatever passes between n1 and another member goes through a pipe. */
+  /** All traffic between n1 and its peers goes through a proxy. */
   const detour = async (...to: number[]): Promise<Record<string, string>> => {
     const around = await Promise.all(to.map((i) => Pipe.open(() => ports + i)));
     pipes.push(...around);

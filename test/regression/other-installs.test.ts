@@ -1,4 +1,4 @@
-/** The package where it lies in archives, in one file with the program, and where the program may not read other files. */
+/** Unusual installations: Yarn's zip archives, a single executable application, and Node's permission model. */
 import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { build } from "esbuild";
@@ -10,8 +10,8 @@ import { installed, nodeOf } from "../support/registry.ts";
 const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
 const PATIENT = { timeout: 600_000 };
 
-// Packages lie in archives, and Yarn replaces Node's functions for files by its own.
-it("installed by Yarn, as it does by default", PATIENT, async ({ skip }) => {
+// Packages stay in zip archives, and Yarn patches Node's file functions.
+it("works when installed by Yarn with its default settings", PATIENT, async ({ skip }) => {
   const tools = await installed("@yarnpkg/cli-dist@4.18.1");
   if (tools === undefined) return skip("needs Yarn from npm's registry");
   const dir = temporaryDir();
@@ -40,7 +40,7 @@ it("installed by Yarn, as it does by default", PATIENT, async ({ skip }) => {
   expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
 });
 
-it("in a single executable file, with `level` beside it", PATIENT, async ({ skip }) => {
+it("works in a single executable, with `level` beside it", PATIENT, async ({ skip }) => {
   const node = await nodeOf("26.15.1");
   if (node === undefined) return skip("needs Node.js 26 from npm's registry");
   const [source, dir] = [temporaryDir(), temporaryDir()];
@@ -59,7 +59,7 @@ it("in a single executable file, with `level` beside it", PATIENT, async ({ skip
   expect(await run(temporaryDir(), output)).toBe("watched built\ndata built\nrestored built\n");
 });
 
-it("in a program that may read only itself (`node --permission`)", PATIENT, async ({ skip }) => {
+it("works in an application that may read only its own files (`node --permission`)", PATIENT, async ({ skip }) => {
   const node = await nodeOf("26.15.1");
   if (node === undefined) return skip("needs Node.js 26 from npm's registry");
   const dir = temporaryDir();

@@ -1,11 +1,14 @@
-/** A program that test runners load into a world of its own hears the same errors as outside, and may use Node's buffers. */
+/**
+ * Test runners load code into a separate `vm` context. There it must get the same errors, and be able to use Node's
+ * buffers.
+ */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 
 const PROGRAM = fileURLToPath(new URL("../support/other-world.mjs", import.meta.url));
 
-test.each(["errors", "bytes"])("where %s are of other classes than Node's", (what) => {
+test.each(["errors", "bytes"])("works where %s come from another realm", (what) => {
   const { stdout, stderr } = spawnSync(process.execPath, ["--experimental-vm-modules", PROGRAM, what], {
     encoding: "utf8",
     timeout: 60_000,

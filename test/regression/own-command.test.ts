@@ -1,6 +1,6 @@
 /**
- * The commands that quorate advises work where they are read: they name the configuration that the
- * members run with, and `npx quorate` where no `quorate` is in the PATH.
+ * The commands that quorate suggests work as printed: they name the members' configuration, and use `npx quorate` if
+ * `quorate` is not in the PATH.
  */
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +10,7 @@ import { built } from "../support/build.ts";
 import { MAIN, quorate, start, temporaryDir } from "../support/cli.ts";
 import { openClient } from "../support/node.ts";
 
-it("`quorate doctor` and the page name the file and the command with which the members run", async () => {
+it("`quorate doctor` and the web UI name the config file and the command that started the members", async () => {
   const app = temporaryDir();
   // As `npx quorate cluster` starts it.
   const options = { cwd: app, env: { npm_command: "exec" } };
@@ -28,11 +28,11 @@ it("`quorate doctor` and the page name the file and the command with which the m
     `n2 does not respond\n  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n  ${command}\n`,
   );
   const client = await openClient({ endpoints });
-  // The page does the same in the browser.
+  // The web UI runs the same checks in the browser.
   expect(checkHealth((await client.stats()).members)).toMatchObject([{ id: "MemberDown", command }]);
 });
 
-it("a command is advised as people can type it", async () => {
+it("a suggested command can be typed as printed", async () => {
   const dir = temporaryDir();
   const [project, bin] = [join(dir, "project"), join(dir, "bin")];
   mkdirSync(join(project, "node_modules/.bin"), { recursive: true });
@@ -51,7 +51,7 @@ it("a command is advised as people can type it", async () => {
   expect(await advised(MAIN, { PATH })).toBe(`cd ${join(built(), "..")} && npm start`);
 });
 
-it("a build says from which commit it was made", async () => {
+it("a build reports its commit", async () => {
   const { stdout } = await quorate(["version"]);
   expect(stdout).toMatch(/^quorate version: \d+\.\d+\.\d+\+(sources\.)?[0-9a-f]{7,}/);
 });

@@ -1,16 +1,16 @@
-/** How long a member's own work may take is its caller's to say: `requestTimeoutMs` bounds the wait for consensus alone. */
+/** `requestTimeoutMs` bounds only the wait for consensus. The caller's timeout bounds a member's local work. */
 import { expect, test } from "vitest";
 import { connect, Node, op } from "../../src/index.ts";
 
 const TXNS = 10;
 const KEYS_PER_TXN = 1_000;
 const KEYS = TXNS * KEYS_PER_TXN;
-/** Less than one of the reads below takes anywhere, and enough for a put that waits for no disk. */
+/** Shorter than any of the reads below, and long enough for an in-memory put. */
 const REQUEST_TIMEOUT_MS = 5;
-/** Less than an attempt to go on until it is over would need in the old way, and far more than a read needs. */
+/** Far longer than a read needs, but too short for the former behaviour of retrying after each timeout. */
 const CALLER_MS = 20_000;
 
-test("a read, a transaction of reads and a hash take longer than requestTimeoutMs and are answered", async () => {
+test("a read, a read-only transaction and a hash succeed although they take longer than requestTimeoutMs", async () => {
   await using node = await Node.open({
     listenClientUrl: "ws://127.0.0.1:0",
     requestTimeoutMs: REQUEST_TIMEOUT_MS,

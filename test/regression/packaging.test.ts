@@ -1,4 +1,4 @@
-/** How quorate comes into other people's projects: installed from a clone, and bundled. */
+/** Using quorate in other projects: installed from a clone, and bundled. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
@@ -13,7 +13,7 @@ describe("installing", () => {
   it("`npm install ../quorate` installs a fresh clone that was never built", async () => {
     const dir = temporaryDir();
     await freshClone(join(dir, "quorate"));
-    // Where Node and npm look next: stands for what `npm ci` fetches, without a registry.
+    // Node.js and npm look here next. It replaces what `npm ci` would fetch from the registry.
     symlinkSync(join(ROOT, "node_modules"), join(dir, "node_modules"));
     const app = join(dir, "app");
     mkdirSync(app);
@@ -22,7 +22,7 @@ describe("installing", () => {
     const program = 'import("quorate").then(({ Node }) => console.log(typeof Node.open))';
     expect(await run(app, "node", "-e", program)).toBe("function\n");
 
-    // npm prepares the folder again for each of these. They take the build that is there, also after a change of the sources.
+    // npm runs `prepare` again for each of these. They reuse the existing build, even after a source change.
     const clone = join(dir, "quorate");
     const builds = () => readdirSync(join(clone, "dist")).filter((name) => name.startsWith(".built-"));
     const [first] = builds();
@@ -42,7 +42,7 @@ describe("installing", () => {
     const impatient = spawn("npm", npx, { cwd: clone, detached: true, stdio: ["ignore", "ignore", "pipe"] });
     const ended = once(impatient, "close");
     for await (const text of impatient.stderr) {
-      // Ctrl-C reaches npm and all that it has started.
+      // Ctrl-C reaches npm and all its children.
       if (String(text).includes("building quorate")) process.kill(-impatient.pid!, "SIGINT");
     }
     await ended;
@@ -55,7 +55,7 @@ const PUT_AND_GET = `
   console.log((await client.get("greeting")).kvs[0].text());
   await client.close();`;
 
-/** Bundles the program, and runs the bundle where nothing is installed but the packages named. */
+/** Bundles the application, and runs the bundle with only the `external` packages installed. */
 async function bundled(program: string, format: Format, external: readonly string[], ...args: readonly string[]) {
   const project = temporaryDir();
   withPackages(project, "quorate");

@@ -1,4 +1,4 @@
-/** The page shows values as they are stored, says what it leaves out, and reads no more than it shows. */
+/** The web UI shows values as they are stored, marks what it omits, and reads no more than it shows. */
 import { beforeAll, describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
@@ -26,7 +26,7 @@ describe("a JSON value", () => {
     ]);
   });
 
-  test("hides secrets, also lists of them and passwords in addresses", () => {
+  test("masks secrets, lists of secrets, and passwords in URLs", () => {
     expect(lines('[{"tokens":[{"a":1},"}"],"b":"x"},"postgres://shop:hunter2@db/shop"]')).toEqual([
       "[",
       "  {",
@@ -42,7 +42,7 @@ describe("a JSON value", () => {
     expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isMasked: true });
   });
 
-  test.each(["x", " ", "\n", "a=", "://a:", '"'])("a megabyte of %j takes no minute", (part) => {
+  test.each(["x", " ", "\n", "a=", "://a:", '"'])("renders a megabyte of %j quickly", (part) => {
     const value = encodeUtf8(part.repeat(1_000_000 / part.length));
     const before = process.cpuUsage();
     displayValue(encodeUtf8("a"), value);
@@ -50,8 +50,8 @@ describe("a JSON value", () => {
   });
 });
 
-describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
-  test("a long value is cut with a word", async () => {
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
+  test("a long value is truncated with a notice", async () => {
     const node = await openNode();
     await node.client().put("long", "x".repeat(70_000));
     await node.client().put("blob", new Uint8Array(9_000));
@@ -63,7 +63,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("only the first 4,096 of 9,000 bytes").waitFor();
   });
 
-  test("after a translation, the page still shows new values and the next leader", async () => {
+  test("after a browser translation, the web UI still shows new values and the next leader", async () => {
     const port = await freeBlock(2);
     const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
     const nodes = await Promise.all(
@@ -87,12 +87,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await value.getByText("new").waitFor();
     await cluster.getByText(`${next!.name} is the leader.`).waitFor();
     expect(await value.textContent()).toBe("new");
-    // The page forbids it. Without that, a browser would replace the texts that the page changes later.
+    // The web UI disables translation. Otherwise a browser would replace text nodes that are updated later.
     await values.evaluate('document.documentElement.removeAttribute("translate")');
     expect(await translate(values)).toBeGreaterThan(10);
   });
 
-  test("lists that are cut say so", async () => {
+  test("truncated lists have a notice", async () => {
     const node = await openNode();
     for (let i = 0; i < 52; i++) {
       const { id: lease } = await node.client().lease.grant(600);
@@ -104,7 +104,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("2 more leases will expire later.").waitFor();
   });
 
-  test("a key that is written often is read as far as it is shown", async () => {
+  test("only the visible history of a frequently written key is read", async () => {
     const node = await openNode();
     const client = node.client();
     for (let i = 1; i <= 1_000; i++) await client.put("state", `${i}`.padEnd(1_000, "x"));

@@ -1,4 +1,4 @@
-/** The web page in situations that docs/internals/exploratory-testing.md names, in a real browser. */
+/** The web UI in a real browser, in the situations from docs/internals/exploratory-testing.md. */
 import { execFileSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
@@ -34,8 +34,8 @@ async function memberWithKeys(options?: NodeOptions): Promise<Node> {
 
 const editor = (page: Page) => page.getByRole("textbox", { name: "New value" });
 
-describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
-  test("a browser that blocks site data shows the page", async () => {
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
+  test("works in a browser that blocks site data", async () => {
     const node = await memberWithKeys();
     const profile = temporaryDir();
     mkdirSync(join(profile, "Default"));
@@ -51,7 +51,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("version 1").waitFor();
   });
 
-  test("a page that is older than its member says so", async () => {
+  test("reports when it is older than its member", async () => {
     const { node, page } = await open("cluster");
     await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     // The next member at this address has another release.
@@ -68,7 +68,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("button", { name: "Reload" }).waitFor();
   });
 
-  test("when its member dies, the page says at once that its figures are old, and leads to the other members", async () => {
+  test("when its member dies, marks its stats as stale at once and links to the other members", async () => {
     const port = await freeBlock(2);
     const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
     const [own, other] = await Promise.all(
@@ -80,7 +80,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     // Now the other member has it too.
     await other!.client().get("price");
     const page = await browser.page();
-    // The page's next question never comes.
+    // Disable polling.
     await page.addInitScript("const after = setTimeout; setTimeout = (f, ms) => (ms >= 5000 ? 0 : after(f, ms))");
     await page.goto(`${own!.clientUrl!.replace("ws:", "http:")}/ui/#/cluster`);
     await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
@@ -89,18 +89,18 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("link", { name: "n2" }).click();
     await page.waitForURL(`${other!.clientUrl!.replace("ws:", "http:")}/ui/#/cluster`);
     await page.getByText("n1 does not respond.").first().waitFor();
-    // Nobody can write, but one sees what happened before.
+    // Writes are unavailable, but earlier changes are still shown.
     await page.getByRole("link", { name: "Changes" }).click();
     await page.getByText("Data may be stale.").waitFor();
     await page.getByRole("link", { name: "price" }).waitFor();
   });
 
-  test("when the login at a proxy has ended, the page says so", async () => {
+  test("reports an expired session at an authenticating proxy", async () => {
     const node = await memberWithKeys({ allowedOrigins: ["http://localhost"] });
     const to = { host: "127.0.0.1", port: Number(new URL(node.clientUrl!).port) };
     const sockets: Socket[] = [];
     let isIn = true;
-    // As `oauth2-proxy` does: without a login, it sends the browser to another site.
+    // Like `oauth2-proxy`, redirect an unauthenticated browser to another site.
     const elsewhere = { location: "http://login.example/" };
     const proxy = createServer(({ method, url, headers }, response) => {
       if (!isIn) return void response.writeHead(302, elsewhere).end();
@@ -125,11 +125,11 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     isIn = false;
     for (const socket of sockets) socket.destroy();
     await page.getByText("Your session has expired").waitFor();
-    // Old figures are no proof that the cluster works.
+    // Stale stats do not prove that the cluster works.
     await page.getByRole("heading", { name: "These metrics are stale." }).waitFor();
   });
 
-  test("what somebody has written and not saved survives a way back, and is not closed without a question", async () => {
+  test("an unsaved edit survives back navigation, and closing it needs confirmation", async () => {
     const { page } = await open("keys/shop/stock");
     await page.getByRole("treeitem", { name: "price" }).click();
     await page.getByRole("heading", { name: "shop/price" }).waitFor();
@@ -160,7 +160,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.evaluate("document.activeElement.textContent")).toBe("Edit");
   });
 
-  test("with the colours of a high contrast, bars and choices are visible", async () => {
+  test("bars and selections are visible in high contrast mode", async () => {
     const { node, page } = await open("cluster");
     await page.emulateMedia({ forcedColors: "active" });
     const colour = (selector: string) =>
@@ -175,10 +175,11 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await colour("[aria-selected=true]")).not.toBe(ground);
   });
 
-  test("a value comes over a slow line, however long it takes", async () => {
+  test("loads a value over a slow connection, however long it takes", async () => {
     const node = await memberWithKeys();
     await node.client().put("big", "x".repeat(1_000_000));
-    // The line stands still in the middle of the value, for longer than a call usually waits: in the page, time is faster.
+    // The connection stalls in the middle of the value for longer than the default timeout. The browser's clock is sped
+    // up.
     const slow = createProxy((near) => {
       const far = connect(Number(new URL(node.clientUrl!).port), "127.0.0.1");
       for (const end of [near, far]) end.on("error", () => {});
@@ -194,7 +195,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       });
     });
     const page = await browser.page();
-    // The block keeps these names apart from those of the page.
+    // The block keeps these names out of the global scope.
     await page.addInitScript(`{
       const [now, after] = [performance.now.bind(performance), setTimeout];
       performance.now = () => 10 * now();
@@ -205,7 +206,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.getByRole("alert").count()).toBe(0);
   });
 
-  test("on paper, all of a value is there, and the paper is white", async () => {
+  test("prints the whole value, on a white background", async () => {
     const node = await memberWithKeys();
     await node.client().put("lines", Array.from({ length: 200 }, (_, i) => `line ${i}`).join("\n"));
     const { page } = await open("keys/lines", { colorScheme: "dark" }, node);
@@ -218,7 +219,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
   });
 
   test.each([{ modifiers: ["Control" as const] }, { button: "middle" as const }])(
-    "a key opens in a tab of its own: %o",
+    "a key opens in a new tab: %o",
     async (how) => {
       const { page } = await open("keys/shop/price");
       const opened = page.context().waitForEvent("page");
@@ -228,7 +229,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     },
   );
 
-  test("a browser of January 2023 shows every part", async () => {
+  test("every view works in a browser from January 2023", async () => {
     const { node, page } = await open("cluster", { viewport: { width: 1_200, height: 800 } });
     // Chrome 109 is the last one for Windows Server 2012. These came later.
     await page.addInitScript(`
@@ -251,7 +252,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("link", { name: "news" }).waitFor();
   });
 
-  test("JSON that has become invalid is named before somebody saves it", async () => {
+  test("warns of invalid JSON before it is saved", async () => {
     const node = await memberWithKeys();
     await node.client().put("limits", '{"a":1,"b":2}');
     const { page } = await open("keys/limits", {}, node);
@@ -274,9 +275,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect((await node.client().get("limits")).kvs[0]!.text()).toBe('{"a":1 "b":3}');
   });
 
-  test("two clicks save a value once, and what is put back leaves the editor open", async () => {
+  test("a double click saves once, and restoring a value leaves the editor open", async () => {
     const { node, page } = await open("keys/shop/price");
-    // Answers wait until both clicks are done.
+    // Hold back responses until both clicks are done.
     const held: (() => void)[] = [];
     let holds = false;
     await page.routeWebSocket(/socket/, (socket) => {
@@ -301,7 +302,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await editor(page).inputValue()).toBe("a long text");
   });
 
-  test("the part Changes shows what happened while its tab was hidden", async () => {
+  test("the Changes view shows the changes made while its tab was hidden", async () => {
     const node = await memberWithKeys();
     const page = await browser.page();
     await page.addInitScript(`const after = setTimeout;
@@ -331,16 +332,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("link", { name: "at first" }).waitFor();
   });
 
-  test("with a zoom of 400 %, nothing is wider than the window, and the header makes room", async () => {
+  test("at 400 % zoom nothing overflows the window, and the header is not sticky", async () => {
     const { page } = await open("cluster", { viewport: { width: 320, height: 256 } });
     await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(320);
     expect(await page.evaluate('getComputedStyle(document.querySelector("header")).position')).toBe("static");
   });
 
-  test("one can add a key and delete it without knowing where", async () => {
+  test("adding and deleting a key is discoverable", async () => {
     const { node, page } = await open("keys");
-    // The page never asks by itself whether something has changed.
+    // Disable polling.
     await page.addInitScript("{ const after = setTimeout; setTimeout = (f, ms) => (ms === 5000 ? 0 : after(f, ms)) }");
     await page.reload();
     await page.getByRole("button", { name: "New key" }).click();
@@ -361,7 +362,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("version 1").first().waitFor();
   });
 
-  test("a folder is deleted, and comes back", async () => {
+  test("a deleted folder can be restored", async () => {
     const { node, page } = await open("keys");
     await node.client().put("shopping", "1");
     await page.getByRole("treeitem", { name: "shop/ 2" }).click();
@@ -382,7 +383,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("treeitem", { name: "shop/ 2" }).waitFor();
   });
 
-  test("what changes while a large folder is deleted comes back as it was last", async () => {
+  test("a key that changes while a large folder is deleted is restored with its last value", async () => {
     const { node, page } = await open("keys");
     const client = node.client();
     for (let i = 0; i < 1_100; i += 100) {
@@ -394,7 +395,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     }
     const { id: lease } = await client.lease.grant(600);
     await client.put("list/session", "", { lease });
-    // The page deletes a thousand keys at once. After that, it waits for this test before it reads the others.
+    // The web UI deletes a thousand keys at a time. The test holds it before it reads the rest.
     let deletes = false;
     let waits!: (goOn: () => void) => void;
     const waiting = new Promise<() => void>((resolve) => (waits = resolve));
@@ -427,7 +428,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(kvs).toHaveLength(1_101);
   });
 
-  test("a key has the command that reads it", async () => {
+  test("shows the CLI command that reads a key", async () => {
     const { node, page } = await open("keys/shop/price");
     const { host } = new URL(node.clientUrl!);
     await page.getByText("CLI command").click();
@@ -438,7 +439,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText(`quorate get 'it'\\''s' --endpoints ${host}`).waitFor();
   });
 
-  test("the slider stays below the mouse while somebody drags it", async () => {
+  test("the slider stays under the mouse while it is dragged", async () => {
     const { page } = await open("keys");
     const slider = page.getByRole("slider", { disabled: false });
     await slider.waitFor();
@@ -451,7 +452,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.mouse.up();
   });
 
-  test("a key that never existed has no older changes that are compacted", async () => {
+  test("a key that never existed shows no compaction notice", async () => {
     const { page } = await open("keys/none");
     await page.getByText("This key does not exist.").waitFor();
     expect(await page.getByText("compacted").count()).toBe(0);
@@ -464,7 +465,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("version 1").waitFor();
   });
 
-  test("from a part of a name, one gets to the keys that have it", async () => {
+  test("a partial name leads to the matching keys", async () => {
     const { page } = await open("cluster");
     await page.getByRole("textbox", { name: "Go to a key" }).fill("pri");
     await page.keyboard.press("Enter");
@@ -474,12 +475,12 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("version 1").waitFor();
   });
 
-  test("the page names the time zone of its times", async () => {
+  test("shows the time zone of its times", async () => {
     const { page } = await open("cluster", { timezoneId: "Asia/Tokyo" });
     await page.getByText("GMT+0900", { exact: true }).waitFor();
   });
 
-  test("a key of 2,000 characters leaves room for its value", async () => {
+  test("a key of 2,000 characters leaves space for its value", async () => {
     const { node, page } = await open("keys", { viewport: { width: 1_200, height: 800 } });
     const name = `long/${"x".repeat(2_000)}`;
     await node.client().put(name, "1");

@@ -1,4 +1,4 @@
-/** quorate on Windows and macOS, whose rules a preloaded module imposes on Linux. test/e2e/smoke runs on the real systems. */
+/** quorate on Windows and macOS, emulated on Linux by a preloaded module. test/e2e/smoke runs on the real systems. */
 import { existsSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";

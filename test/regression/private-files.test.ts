@@ -1,4 +1,4 @@
-/** What a member writes holds every key and value: other users of the machine have no business there. */
+/** A member's files contain every key and value, so other OS users must have no access to them. */
 import { chmodSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { expect, it } from "vitest";
@@ -14,7 +14,7 @@ function open(path: string, from: string = path): string[] {
   return own.concat(isDirectory ? readdirSync(path).flatMap((name) => open(join(path, name), from)) : []);
 }
 
-it("a member's directory is closed to others while it runs and after it", async () => {
+it("a member's directory is private while it runs and afterwards", async () => {
   const dir = join(temporaryDir(), "deep", "data");
   const node = await Node.open({ dir });
   await node.client().put("a", "1");
@@ -23,7 +23,7 @@ it("a member's directory is closed to others while it runs and after it", async 
   expect(open(join(dir, ".."))).toEqual([]);
 });
 
-it("a directory from before is closed when the member opens it", async () => {
+it("an existing directory's contents are made private when the member opens it", async () => {
   const dir = join(temporaryDir(), "data");
   await (await Node.open({ dir })).close();
   for (const name of readdirSync(dir, { recursive: true, encoding: "utf8" })) {
@@ -34,7 +34,7 @@ it("a directory from before is closed when the member opens it", async () => {
   expect(open(dir)).toEqual([]);
 });
 
-it("whoever shares the directory itself is warned, and keeps it so", async () => {
+it("a shared top-level directory causes a warning and keeps its mode", async () => {
   const dir = join(temporaryDir(), "data");
   mkdirSync(dir);
   chmodSync(dir, 0o755);
@@ -51,7 +51,7 @@ it("whoever shares the directory itself is warned, and keeps it so", async () =>
   expect(warnings).toEqual([expect.stringContaining("chmod 700")]);
 });
 
-it("a snapshot and what is restored from it are closed to others", async () => {
+it("a snapshot and the directory restored from it are private", async () => {
   const dir = temporaryDir();
   const file = join(dir, "backup.snap");
   writeFileSync(`${file}.part`, "left over", { mode: 0o644 });
@@ -62,7 +62,7 @@ it("a snapshot and what is restored from it are closed to others", async () => {
   expect(open(dir)).toEqual([]);
 });
 
-it("`quorate cluster` leaves nothing open, whatever is written meanwhile", async () => {
+it("all files of `quorate cluster` are private, including those created later", async () => {
   const dir = join(temporaryDir(), "data");
   const { launcher, endpoints } = await startCluster(dir, "--nodes", "1", "--flush-interval-ms", "100");
   const { connect } = await import("../../src/index.ts");

@@ -1,4 +1,4 @@
-/** A member on this machine's loopback address, and a proxy in front of it. */
+/** A member on the loopback address, behind a reverse proxy. */
 import { createServer, request, type Server } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import type { AddressInfo } from "node:net";
@@ -13,7 +13,7 @@ async function open(options: NodeOptions = {}): Promise<{ readonly port: number 
   return { port: Number(new URL(node.clientUrl!).port) };
 }
 
-/** As a proxy asks that keeps the name by which it was asked itself. */
+/** Sends a request as a proxy that preserves the Host header does. */
 function ask(port: number, path: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const asked = request({ port, path, host: "127.0.0.1", headers: { host: "db.example.org" } }, async (answer) => {
@@ -25,7 +25,7 @@ function ask(port: number, path: string): Promise<string> {
   });
 }
 
-it("that keeps the public name reaches health and version, and etcd's calls over HTTP/2", async () => {
+it("a proxy that preserves the Host header reaches health, version, and the etcd API over HTTP/2", async () => {
   const { port } = await open();
   for (const path of ["/health", "/version"]) expect(await ask(port, path)).toMatch(/^200 /);
   const session = connectHttp2(`http://127.0.0.1:${port}`);
@@ -35,7 +35,7 @@ it("that keeps the public name reaches health and version, and etcd's calls over
   expect(await new Promise((resolve) => call.on("response", (headers) => resolve(headers[":status"])))).toBe(200);
 });
 
-it("that keeps the public name reaches any other path once the member advertises it; before, answer and log say so", async () => {
+it("a proxy that preserves the Host header reaches other paths only if the member advertises that host, and the response and log say so", async () => {
   const warnings: unknown[] = [];
   const ignore = (): void => {};
   const log = { debug: ignore, info: ignore, error: ignore, warn: (fields: unknown) => void warnings.push(fields) };
@@ -47,9 +47,9 @@ it("that keeps the public name reaches any other path once the member advertises
   expect(await ask(other, "/metrics")).toMatch(/^200 /);
 });
 
-/** A proxy that passes on plain requests. */
+/** A proxy that forwards only plain HTTP requests. */
 async function proxyTo(member: { readonly port: number }): Promise<Server> {
-  // Without a listener for upgrades, the server takes them for plain requests.
+  // Without an upgrade listener, the server treats upgrades as plain requests.
   const proxy = createServer(({ method, url, headers: { upgrade: _, connection: __, ...headers } }, response) => {
     const onward = request({ port: member.port, host: "127.0.0.1", method, path: url, headers }, (answer) => {
       response.writeHead(answer.statusCode!, answer.headers);
@@ -61,14 +61,14 @@ async function proxyTo(member: { readonly port: number }): Promise<Server> {
   return proxy;
 }
 
-it("that passes no WebSockets on is what the client's error names", async () => {
+it("the client's error names a proxy that does not forward WebSockets", async () => {
   const proxy = await proxyTo(await open());
   const { port } = proxy.address() as AddressInfo;
   for (const endpoint of [`127.0.0.1:${port}`, `ws://127.0.0.1:${port}`]) {
     await using client = await connect({ endpoints: [endpoint] });
     await expect(client.get("a")).rejects.toThrow(/proxy at .* does not forward WebSockets.*Upgrade/);
   }
-  // As while the member behind it restarts: this passes.
+  // As while the member behind it restarts: this error is temporary.
   proxy.on("upgrade", (_, socket) => socket.end("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"));
   await using client = await connect({ endpoints: [`127.0.0.1:${port}`], dialTimeoutMs: 500 });
   await expect(client.get("a")).rejects.toMatchObject({ code: "UNAVAILABLE" });

@@ -1,4 +1,4 @@
-/** A proxy that answers by itself: the client's error says what the proxy wants, and where it sends the client. */
+/** If a proxy responds by itself, the client's error includes the status and the redirect target. */
 import { createServer } from "node:http";
 import { expect, it } from "vitest";
 import { connect } from "../../src/index.ts";

@@ -1,4 +1,7 @@
-/** The settings of docs/operations/proxies.md, each run by its proxy: quorate's client and etcd's calls pass through. */
+/**
+ * Runs each configuration of docs/operations/proxies.md in its proxy. quorate's protocol and the etcd API must pass
+ * through.
+ */
 import { spawn, spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +16,7 @@ import { ROOT } from "../support/packages.ts";
 const has = (command: string, option: string): boolean =>
   spawnSync(command, [option], { stdio: "ignore" }).status === 0;
 
-/** The page's settings in this language, for a member at a port of this machine. */
+/** The guide's configuration in this language, adapted to a local member's port. */
 function settings(language: string, member: number, changes: readonly (readonly [string, string])[]): string {
   const page = readFileSync(join(ROOT, "docs/operations/proxies.md"), "utf8");
   let text = new RegExp(`\`\`\`${language}\\n(.*?)\`\`\``, "s").exec(page)![1]!;

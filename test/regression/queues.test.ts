@@ -1,4 +1,6 @@
-/** Locks and elections as people met them: a place that nobody holds must not block, and whoever waits hears the truth. */
+/**
+ * The wait queues of locks and elections: an abandoned place must not block others, and waiters get accurate errors.
+ */
 import { describe, expect, test } from "vitest";
 import {
   type Client,
@@ -26,7 +28,7 @@ async function another(node: Node): Promise<Client> {
   return openClient({ endpoints: [node.clientUrl!] });
 }
 
-/** Returns the keys of a queue, oldest first, once so many are there. */
+/** Waits until the queue has `count` keys, and returns them oldest first. */
 async function standing(client: Client, name: string, count: number): Promise<readonly string[]> {
   for (;;) {
     const { kvs } = await client.get(`${name}/`, { prefix: true, sort: { by: "create", order: "ascend" } });
@@ -51,7 +53,7 @@ async function contended(client: Client): Promise<{ readonly session: Session; r
 }
 
 describe("an observer of an election", () => {
-  test("is told of the next leader, though the last one spoke after that one had stood", async () => {
+  test("sees the next leader, although the last one proclaimed after the next had campaigned", async () => {
     const { client } = await open();
     const [a, b] = [await client.lease.grant(60), await client.lease.grant(60)];
     const { leader } = await services(client).campaign("e", "one", { lease: a.id });
@@ -71,7 +73,7 @@ describe("an observer of an election", () => {
     await next;
   });
 
-  test("is told of the next leader, though one transaction wrote what both of them say", async () => {
+  test("sees the next leader, although one transaction wrote the values of both", async () => {
     const { client } = await open();
     const [a, b] = [await Session.open(client), await Session.open(client)];
     const [one, two] = [new Election(a, "e"), new Election(b, "e")];
@@ -94,8 +96,8 @@ describe("an observer of an election", () => {
   });
 });
 
-describe("a place in the queue that nobody wants", () => {
-  test("is given back by a tryLock that finds another holder, though the session has a stale Mutex", async () => {
+describe("an abandoned place in the queue", () => {
+  test("is released by a tryLock that finds another holder, although the session has a stale Mutex", async () => {
     const { client } = await open();
     const { session, holder } = await contended(client);
     const stale = new Mutex(session, "jobs");
@@ -112,7 +114,7 @@ describe("a place in the queue that nobody wants", () => {
   test.each([
     ["cancelled", () => ({ signal: AbortSignal.timeout(50) }), "CANCELLED"],
     ["out of time", () => ({ timeoutMs: 50 }), "DEADLINE_EXCEEDED"],
-  ] as const)("is given back by a lock that is %s, though the session has a stale Mutex", async (_, options, code) => {
+  ] as const)("is released by a lock that is %s, although the session has a stale Mutex", async (_, options, code) => {
     const { client } = await open();
     const { session, holder } = await contended(client);
     const stale = new Mutex(session, "jobs");
@@ -123,7 +125,7 @@ describe("a place in the queue that nobody wants", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(1);
   });
 
-  test("is given back by a campaign that is out of time, though the session has a stale Election", async () => {
+  test("is released by a campaign that times out, although the session has a stale Election", async () => {
     const { client } = await open();
     const [session, other] = [await Session.open(client), await Session.open(client)];
     const stale = new Election(session, "e");
@@ -136,7 +138,7 @@ describe("a place in the queue that nobody wants", () => {
   });
 });
 
-describe("what one caller holds, another does not give back", () => {
+describe("one caller does not release what another holds", () => {
   test("a lock that two objects of one session took is free once both have unlocked it", async () => {
     const { client } = await open();
     const { session, holder } = await contended(client);
@@ -148,7 +150,7 @@ describe("what one caller holds, another does not give back", () => {
     expect(await holder.tryLock()).toBe(true);
   });
 
-  test("a lock that was given up before its answer leaves what another session of the lease holds", async () => {
+  test("a lock call cancelled before its response does not release the lock of another session on the same lease", async () => {
     const { client } = await open();
     const session = await Session.open(client, { ttl: 60 });
     const held = new Mutex(session, "jobs");
@@ -161,7 +163,7 @@ describe("what one caller holds, another does not give back", () => {
     expect(await held.unlock()).toBe(true);
   });
 
-  test("of two calls of the lock service under one lease, the one that is given up leaves the other its place", async () => {
+  test("cancelling one of two lock service calls on the same lease keeps the other's place", async () => {
     const { node, client } = await open();
     const holder = await services(client).lock("jobs", { lease: (await client.lease.grant(60)).id });
     const lease = (await client.lease.grant(60)).id;
@@ -169,18 +171,18 @@ describe("what one caller holds, another does not give back", () => {
     const [, mine] = await standing(client, "jobs", 2);
     const abort = new AbortController();
     const given = outcomeSoon(services(await another(node)).lock("jobs", { lease, signal: abort.signal }));
-    // It writes the key that it finds.
+    // The second call rewrites the existing key.
     while ((await client.get(mine!)).kvs[0]?.version === 1);
     abort.abort();
     expect(await given).toBe("CANCELLED");
-    // What it did at its end is done.
+    // Let its cleanup finish.
     await client.put("x", "y");
     await services(client).unlock(holder.key);
     expect(await outcomeSoon(waiting)).toBe("done");
   });
 });
 
-describe("a waiter whose key somebody deleted", () => {
+describe("a waiter whose key was deleted", () => {
   const ways: readonly (readonly [string, (session: Session) => Promise<unknown>])[] = [
     ["Mutex", (session) => new Mutex(session, "q").lock()],
     ["Election", (session) => new Election(session, "q").campaign("v")],
@@ -188,7 +190,7 @@ describe("a waiter whose key somebody deleted", () => {
     ["the election service", (session) => services(session.client).campaign("q", "v", { lease: session.lease })],
   ];
 
-  test.each(ways)("%s: hears at once that it has lost its place, not its session", async (_, wait) => {
+  test.each(ways)("%s: fails at once with a lost place, not a lost session", async (_, wait) => {
     const { client } = await open();
     await new Mutex(await Session.open(client), "q").lock();
     const session = await Session.open(client, { ttl: 60 });
@@ -199,7 +201,7 @@ describe("a waiter whose key somebody deleted", () => {
     session.assertHeld();
   });
 
-  test("an initialization stands again, and is done in the end", async () => {
+  test("initializeOnce queues again, and eventually runs", async () => {
     const { client } = await open();
     const holder = new Mutex(await Session.open(client), "setup");
     await holder.lock();

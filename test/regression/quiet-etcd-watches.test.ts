@@ -150,7 +150,7 @@ describe("a quiet watch of an etcd client", () => {
     expect([watch.resumeAt, future.resumeAt]).toEqual([revision + 1, 100]);
   });
 
-  test("gets the newest revision if a compaction has passed it all the same", async () => {
+  test("gets the newest revision if a compaction has passed it anyway", async () => {
     const cluster = await Cluster.open(1);
     const name = cluster.cluster.leader!;
     const passed = await new EtcdWatch(cluster).connect(name);
@@ -180,7 +180,7 @@ describe("a quiet watch of an etcd client", () => {
 });
 
 describe("a watch of an etcd client that has missed a change", () => {
-  test("ends as compacted if the client was away", async () => {
+  test("is cancelled as compacted if the client was disconnected", async () => {
     const cluster = await Cluster.open(3, PERIODIC);
     const [first, second] = cluster.followers as [string, string];
     const watch = await new EtcdWatch(cluster).connect(first);

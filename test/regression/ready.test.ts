@@ -1,10 +1,10 @@
-/** What a member and a cluster say of themselves when they start. */
+/** The startup messages of a member and a cluster. */
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { quorate, start, startCluster, temporaryDir } from "../support/cli.ts";
 
-/** Listens until the test ends, or until it is told to stop. */
+/** Listens until the test ends, or until it is closed. */
 async function listener(port = 0): Promise<{ readonly port: number; close(): Promise<void> }> {
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
@@ -22,10 +22,10 @@ interface News {
   readonly clientUrl: string;
 }
 
-it("a member says that it waits for a majority, and is ready once there is one, in text and in JSON", async () => {
+it("a member reports that it waits for a quorum, and then that it is ready, in text and in JSON", async () => {
   const taken = await Promise.all([listener(), listener(), listener()]);
   const cluster = taken.map(({ port }, i) => `n${i + 1}=ws://127.0.0.1:${port}`).join(",");
-  // Each port stays taken until its member starts, or a member of another test could answer there.
+  // Each port stays taken until its member starts, or a member of another test could take it.
   await taken[0].close();
   const dir = temporaryDir();
   const run = (name: string, ...flags: string[]) =>
@@ -53,7 +53,7 @@ it("a member says that it waits for a majority, and is ready once there is one, 
   await second.until(({ stderr }) => stderr.includes("n2 ready"));
 });
 
-it("a cluster whose port another program has taken names the port, not its directory", async () => {
+it("a cluster whose port is taken by another process names the port, not its directory", async () => {
   const dir = temporaryDir();
   const { launcher, ready } = await startCluster(dir, "--nodes", "1");
   launcher.kill("SIGTERM");

@@ -1,4 +1,4 @@
-/** Quorate's client on a real etcd that others run as they like. */
+/** quorate's client against a real etcd with a non-default configuration. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect, onTestFinished, test } from "vitest";

@@ -1,4 +1,7 @@
-/** What users of the recipes ran into: no way to end one, a job that runs twice, and a client left out. */
+/**
+ * Bugs that users of the concurrency primitives hit: no way to close one, a job that runs twice, and a missing client
+ * argument.
+ */
 import { execFile } from "node:child_process";
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +14,7 @@ import { Stage } from "../support/lock-member.ts";
 import { openNode } from "../support/node.ts";
 
 describe("a job that several servers start at the same time", () => {
-  it("runs once for each time, and leaves no key behind", async () => {
+  it("runs once per scheduled time, and leaves no key behind", async () => {
     const stage = await Stage.open(41);
     const servers = [await stage.client(), await stage.client()];
     const runs: string[] = [];
@@ -43,8 +46,8 @@ describe("a job that several servers start at the same time", () => {
   });
 });
 
-describe("what is opened", () => {
-  it("has a method that ends it, for programs without `await using`", async () => {
+describe("every handle", () => {
+  it("has a method that closes it, for code without `await using`", async () => {
     const client = (await openNode()).client();
     const lease = (await client.lease.grant(60)).id;
     const opened = {
@@ -65,7 +68,7 @@ describe("what is opened", () => {
   });
 });
 
-describe("a client that was left out", () => {
+describe("a missing client argument", () => {
   const job = (): void => {};
   const {
     ConfigWatcher,
@@ -86,7 +89,7 @@ describe("a client that was left out", () => {
     ...{ initializeOnce, withLeadership, putEphemeral, saveSnapshot },
   };
 
-  it.each(Object.entries(calls))("%s says so", async (name, call) => {
+  it.each(Object.entries(calls))("is reported by %s", async (name, call) => {
     const given = name === "stm" ? [job] : ["jobs/nightly", job];
     await expect((async () => call(...(given as never[])))()).rejects.toMatchObject({
       code: "INVALID_REQUEST",
@@ -94,25 +97,25 @@ describe("a client that was left out", () => {
     });
   });
 
-  it("a session too", () => {
+  it("a missing session is reported too", () => {
     for (const Recipe of [Mutex, Election]) {
       expect(() => new Recipe("jobs/nightly" as never, undefined as never)).toThrow("the session is missing");
     }
   });
 
-  it("an `await` that was left out", async () => {
+  it("a missing `await` is reported", async () => {
     const client = (await openNode()).client();
     const coming = Promise.resolve(client) as unknown as quorate.Client;
     await expect(quorate.withLock(coming, "jobs/nightly", job)).rejects.toThrow("`await` missing");
   });
 });
 
-describe("what the package declares", () => {
+describe("the package's type declarations", () => {
   const types = join(built(), "types");
   const files = readdirSync(types, { recursive: true, encoding: "utf8" }).filter((name) => name.endsWith(".d.ts"));
   const declared = files.map((name) => readFileSync(join(types, name), "utf8"));
 
-  it("has no internal members", () => {
+  it("have no internal members", () => {
     expect(files.filter((_, i) => declared[i]!.includes("@internal"))).toEqual([]);
     expect(declared.join("")).not.toMatch(/\bisReleased\b/);
   });

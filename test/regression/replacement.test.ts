@@ -1,10 +1,10 @@
-/** A replacement that succeeds is no reason for warnings. */
+/** A successful member replacement logs no warnings. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { quorate, startCluster, temporaryDir } from "../support/cli.ts";
 
-test("member replace brings a lost member back, and nobody warns that the former one was removed", async () => {
+test("member replace brings a lost member back, without a warning that the former one was removed", async () => {
   const dir = temporaryDir();
   const { launcher, ready, endpoints } = await startCluster(dir);
   const { pid } = ready.members.find(({ name }) => name === "n3")!;

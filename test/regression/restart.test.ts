@@ -1,6 +1,6 @@
 /**
- * A cluster that lost something starts with what it has, and what it prints brings back the rest. Advice is followed to the
- * letter here: commands are taken from the output and run as they stand.
+ * A cluster that lost data starts with what remains, and prints the commands that recover the rest. The tests take
+ * these commands from the output and run them unchanged.
  */
 import { execSync } from "node:child_process";
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, truncateSync, writeFileSync } from "node:fs";
@@ -29,7 +29,10 @@ afterAll(() => {
   for (const dir of [home, saved]) rmSync(dir, { recursive: true, force: true, maxRetries: 5 });
 });
 
-/** The directory of three members with one key, after a clean end. The first caller makes it, and each gets it as it was then. */
+/**
+ * The directory of three members with one key, after a clean shutdown. The first caller creates it, and each caller
+ * gets a fresh copy.
+ */
 async function stoppedCluster(): Promise<string> {
   const dir = join(home, "data");
   if (!existsSync(saved)) {
@@ -44,12 +47,12 @@ async function stoppedCluster(): Promise<string> {
   return dir;
 }
 
-/** Does what the launcher says of n3, and waits until that is back. */
+/** Runs the launcher's advice for n3, and waits until n3 is back. */
 async function followAdvice({ launcher, endpoints }: RunningCluster, code: RegExp): Promise<void> {
   await launcher.until(({ stderr }) => code.test(stderr));
   const advice = commandsIn(launcher.stderr).find(([first]) => first === "member")!;
   expect(await quorate(advice)).toMatchObject({ code: 0 });
-  // Damaged data may be the last copy, so they are deleted only after the cluster has replaced the member.
+  // Corrupt data may be the last copy, so it is deleted only after the cluster has replaced the member.
   const remove = /quorate member replace .* &&\n +(rm .*)/.exec(launcher.stderr)?.[1];
   if (remove !== undefined) execSync(remove);
   await launcher.until(({ stderr }) => stderr.includes("n3 is up"));
@@ -59,7 +62,7 @@ async function followAdvice({ launcher, endpoints }: RunningCluster, code: RegEx
 }
 
 test.each([{ args: [] }, { args: ["--restart"] }])(
-  "without n3's directory two members serve, and what is said of n3 brings it back for good ($args)",
+  "without n3's directory two members serve, and the printed advice restores n3 permanently ($args)",
   async ({ args }) => {
     const dir = await stoppedCluster();
     rmSync(join(dir, "n3"), { recursive: true });
@@ -77,7 +80,7 @@ test.each([{ args: [] }, { args: ["--restart"] }])(
   120_000,
 );
 
-test("a damaged member is named, the others serve, and what is said brings it back", async () => {
+test("a corrupt member is reported, the others serve, and the printed advice restores it", async () => {
   const dir = await stoppedCluster();
   const own = join(dir, "n3", "wal", "1");
   for (const file of readdirSync(own)) if (/^MANIFEST|^CURRENT$/.test(file)) truncateSync(join(own, file), 0);
@@ -89,7 +92,7 @@ test("a damaged member is named, the others serve, and what is said brings it ba
   await followAdvice(two, /n3 .*damaged/);
 }, 120_000);
 
-test("with two of three directories gone it says so, and its commands save what is left into a new cluster", async () => {
+test("with two of three directories gone, the printed commands restore the remaining data into a new cluster", async () => {
   const dir = await stoppedCluster();
   for (const name of ["n2", "n3"]) rmSync(join(dir, name), { recursive: true });
 
@@ -110,7 +113,7 @@ test("with two of three directories gone it says so, and its commands save what 
   expect(existsSync(join(dir, "n1", "wal"))).toBe(true);
 }, 120_000);
 
-test("it says so too where the last one with data had been replaced before, and is known to the others as another", async () => {
+test("quorum loss is also reported if the last member with data was replaced earlier and has a new id", async () => {
   const dir = await stoppedCluster();
   rmSync(join(dir, "n3"), { recursive: true });
   const two = await startCluster(dir);
@@ -153,7 +156,7 @@ test("a member that was added starts with what `member add` printed: the command
   }
 }, 120_000);
 
-test("what `member add` prints also starts a member where a secret guards the peers", async () => {
+test("the command that `member add` prints also works with a peer secret", async () => {
   const { freeBlock } = await import("../../src/platform/node/ports.ts");
   const cwd = temporaryDir();
   writeFileSync(join(cwd, "secret"), "a secret of this cluster");
@@ -170,12 +173,12 @@ test("what `member add` prints also starts a member where a secret guards the pe
   const added = await quorate(["member", "add", "n2", "--peer-urls", `ws://${host}:${port + 3}`, ...endpoints]);
   const second = start(commandsIn(added.stderr.replace(/^.*?: /, ""))[0]!, { cwd });
   await second.until(({ stderr }) => stderr.includes("n2 ready"));
-  // Reached as the others are, not only from its own machine.
+  // It is reachable like the others, not only from its own machine.
   const { stdout } = await quorate(["member", "list", ...endpoints]);
   expect(stdout).toContain(`n2, ws://${host}:${port + 3}, ws://${host}:${port + 2},`);
 }, 60_000);
 
-test("a member that looks into another directory than its own names it", async () => {
+test("a member started with the wrong directory names that directory", async () => {
   const dir = temporaryDir();
   const { ready, launcher } = await startCluster(dir);
   const { clientUrl, peerUrl } = ready.members[2]!;

@@ -1,4 +1,4 @@
-/** What a program sees that logs what it was answered. */
+/** How responses look when an application logs them. */
 import { inspect } from "node:util";
 import { afterAll, describe, expect, it } from "vitest";
 import { type Client, compare, Election, Mutex, op, Session, type StoreError, stm } from "../../src/index.ts";
@@ -10,7 +10,7 @@ const remote = await openClient({ endpoints: [node.clientUrl!] }, afterAll);
 await client.put("greeting", "hello");
 await client.put("bytes", Uint8Array.of(0xff, 0x00, 0x12));
 
-/** One of every kind of answer. */
+/** One response of every kind. */
 async function answers(of: Client): Promise<Readonly<Record<string, unknown>>> {
   const session = await Session.open(of);
   const mutex = new Mutex(session, "mutex");
@@ -57,10 +57,10 @@ async function answers(of: Client): Promise<Readonly<Record<string, unknown>>> {
   return result;
 }
 
-describe.each(["in process", "over a socket"])("results %s", (way) => {
+describe.each(["in process", "over a socket"])("responses %s", (way) => {
   const of = (): Client => (way === "in process" ? client : remote);
 
-  it("are written by JSON.stringify, each of them", async () => {
+  it("can all be serialized by JSON.stringify", async () => {
     const failed = Object.entries(await answers(of())).flatMap(([name, answer]) => {
       try {
         JSON.stringify(answer);
@@ -72,7 +72,7 @@ describe.each(["in process", "over a socket"])("results %s", (way) => {
     expect(failed).toEqual([]);
   });
 
-  it("have ids as etcd's JSON has them, and keys and values as text", async () => {
+  it("have ids as in etcd's JSON, and keys and values as text", async () => {
     const { header, kvs } = await of().get("greeting");
     const written = JSON.parse(JSON.stringify({ header, kvs }));
     expect(written.header).toMatchObject({
@@ -82,7 +82,7 @@ describe.each(["in process", "over a socket"])("results %s", (way) => {
     expect(written.kvs).toMatchObject([{ key: "greeting", value: "hello", lease: "0" }]);
   });
 
-  it("have a value that is no text in base64", async () => {
+  it("have binary values in base64", async () => {
     const { kvs } = await of().get("bytes");
     expect(JSON.parse(JSON.stringify(kvs))).toMatchObject([{ key: "bytes", value: { base64: "/wAS" } }]);
   });
@@ -95,7 +95,7 @@ describe.each(["in process", "over a socket"])("results %s", (way) => {
     }
   });
 
-  it("show what is no text in hexadecimal, and of what is long the beginning", async () => {
+  it("show binary values in hexadecimal, and truncate long ones", async () => {
     expect(inspect((await of().get("bytes")).kvs)).toContain("<ff 00 12>");
     await of().put("long", "é".repeat(50_000));
     const shown = inspect((await of().get("long")).kvs);

@@ -1,6 +1,6 @@
 /**
- * All members hold the same, whatever a program does to the objects that it gave and got, and whatever values a caller
- * without types hands over: a request means the same everywhere, or is refused by name before anybody takes it.
+ * Members never diverge, whether an application mutates its arguments and results or an untyped caller passes odd
+ * values. A request has the same effect on all members, or is rejected before it is proposed.
  */
 import { describe, expect, test } from "vitest";
 import { type Client, type MemberId, memberId, op, type ResponseHeader } from "../../src/index.ts";
@@ -9,8 +9,8 @@ import { bytes, expectSame, expectSameOrRefused, trio, untyped } from "../suppor
 const textOf = async (client: Client, key: string): Promise<string | undefined> =>
   (await client.get(key)).kvs[0]?.text();
 
-describe("what a program does to what it gave", () => {
-  test("a value changed right after the call: the members have the one that was given", async () => {
+describe("mutating arguments has no effect", () => {
+  test("a value changed right after the call", async () => {
     const members = await trio();
     const value = bytes("given");
     const written = members.leading.request({ kind: "put", key: bytes("value"), value });
@@ -53,8 +53,8 @@ describe("what a program does to what it gave", () => {
   });
 });
 
-describe("what a program does to what it got", () => {
-  test("an edited member list changes nobody's mind about whose address is taken", async () => {
+describe("mutating results has no effect", () => {
+  test("a mutated member list does not change which addresses are taken", async () => {
     const members = await trio();
     const [first, second] = members.nodes;
     const taken = second!.peerUrl!;
@@ -66,7 +66,7 @@ describe("what a program does to what it got", () => {
     await expectSame(members);
   });
 
-  test("nor does an edited `node.members`", async () => {
+  test("a mutated `node.members` does not change which addresses are taken", async () => {
     const members = await trio();
     const [first, second] = members.nodes;
     const taken = second!.peerUrl!;
@@ -79,7 +79,7 @@ describe("what a program does to what it got", () => {
     await expectSame(members);
   });
 
-  test("an edited alarm is released as it was raised", async () => {
+  test("a mutated alarm is disarmed as it was raised", async () => {
     const members = await trio();
     const member = memberId(7n);
     const raised = await members.leading.alarms.activate({ member, alarm: "nospace" });
@@ -91,7 +91,7 @@ describe("what a program does to what it got", () => {
     await expectSame(members);
   });
 
-  test("an edited header is nobody else's", async () => {
+  test("a mutated header affects no other response", async () => {
     const members = await trio();
     const { leading } = members;
     await leading.put("header", "1");
@@ -107,10 +107,10 @@ describe("what a program does to what it got", () => {
 });
 
 /** Everything that a caller without types might give where a flag, a number, an id, bytes or a list belongs. */
-describe("what a caller without types gives", () => {
+describe("arguments of an untyped caller", () => {
   const put = (more: object) => ({ kind: "put", key: bytes("odd"), value: bytes("2"), ...more });
   const txn = (more: object) => ({ kind: "txn", compare: [], success: [], failure: [], ...more });
-  /** Says something else each time that it is asked. */
+  /** An object whose getter returns a different value on each read. */
   const fickle = (name: string, ...answers: unknown[]): object => {
     let asked = 0;
     return Object.defineProperty({}, name, { enumerable: true, get: () => answers[asked++ % answers.length] });
@@ -177,9 +177,9 @@ describe("what a caller without types gives", () => {
     ["no request", (client) => client.request(untyped(undefined))],
   ];
 
-  test.each(CASES)("%s means the same everywhere, or is refused by name", (_, call) => expectSameOrRefused(call));
+  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRefused(call));
 
-  test("a value whose buffer was given away before the call is refused: it is not what the caller wrote", async () => {
+  test("a value whose buffer was detached before the call is rejected", async () => {
     const members = await trio();
     await members.leading.put("sent", "kept");
     const value = bytes("sent away");

@@ -1,4 +1,6 @@
-/** A program gives one signal to many calls. Node.js 20 warns of a leak when a signal has more than ten listeners. */
+/**
+ * An application passes one signal to many calls. Node.js 20 warns of a leak when a signal has more than ten listeners.
+ */
 import { expect, onTestFinished, test } from "vitest";
 import { type Client, connect, Mutex, Node, Session } from "../../src/index.ts";
 

@@ -107,7 +107,7 @@ test("a call that only shares a written key with another one commits in its last
   expect((await client.get("to")).kvs[0]?.version).toBe(2);
 });
 
-test("a function that hangs in its turn does not stop the calls behind it", async () => {
+test("a function that hangs does not block the calls queued behind it", async () => {
   const stage = await Stage.open(6);
   const { client } = await stage.client();
   let runs = 0;
@@ -134,7 +134,7 @@ test("a function that catches the error of a compacted snapshot runs again", asy
   expect(await client.getText("copy")).toBe("7");
 });
 
-test("COMPACTED from the function's own call ends the stm", async () => {
+test("COMPACTED from the function's own call fails the stm", async () => {
   const { client } = await member();
   await client.put("n", "1");
   await client.compact((await client.put("n", "2")).revision);

@@ -1,4 +1,4 @@
-/** What the command line and the errors tell people: who waits for what, how much fits, and what is too long. */
+/** Messages of the CLI and of errors: prompts, narrow terminals, and values that are too large. */
 import { spawn, spawnSync } from "node:child_process";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
@@ -15,7 +15,7 @@ async function member() {
 }
 
 describe("quorate watch with a command", () => {
-  it("goes on when a value is too long for the environment, and the command can read it", async () => {
+  it("continues when a value is too large for the environment, and the command can read it", async () => {
     const { client, endpoints } = await member();
     const { header } = await client.put("app.json", "short");
     const size = 1_400_000;
@@ -71,7 +71,7 @@ describe("at a terminal", () => {
   });
 });
 
-it("the rate limit of the shop takes one lease a minute, not one for each customer", async () => {
+it("the shop example's rate limiter takes one lease per minute, not one per customer", async () => {
   const { client, endpoints } = await member();
   const port = String(await freeBlock(1));
   const env = { QUORATE_ENDPOINTS: endpoints };
@@ -80,7 +80,7 @@ it("the rate limit of the shop takes one lease a minute, not one for each custom
   for (const customer of ["ada", "bob", "eve", "kim", "lea"]) {
     expect((await fetch(`http://127.0.0.1:${port}/${customer}`)).status).toBe(202);
   }
-  // One more is for the presence of the server, and one for the next minute if it has begun.
+  // One more is for the server's ephemeral key, and one for the next minute if it has begun.
   expect((await client.lease.list()).leases.length).toBeLessThanOrEqual(3);
 });
 
@@ -88,9 +88,9 @@ describe("a value that is too large", () => {
   const tooLarge = (bytes: number): string =>
     `etcdserver: request is too large: it has ${bytes} bytes, and at most 1572864 are allowed`;
 
-  it("the error says how large it is and may be, however large it is", async () => {
+  it("gives an error with its size and the limit, however large it is", async () => {
     const { node, endpoints } = await member();
-    // The client refuses the second value. The third one is larger than everything that may wait for a connection.
+    // The client rejects the second value. The third also exceeds the connection's send queue limit.
     for (const size of [1_600_000, 3_000_000, 70_000_000]) {
       const client = await openClient({ endpoints });
       const error = await client.put("a", new Uint8Array(size)).catch((reason: unknown) => reason);

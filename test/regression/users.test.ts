@@ -1,6 +1,4 @@
-/**
- * A cluster with users: a user sees what it may see, although other users have keys and leases too.
- */
+/** Authentication and RBAC: a user sees exactly what it may read, among other users' keys and leases. */
 import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -38,7 +36,7 @@ test("a user sees its own leases, and those with a key that it may read", async 
   await ann.lease.grant(800, { id: leaseId(2) });
   await ann.lease.grant(700, { id: leaseId(3) });
   await ann.put("shop/3", "", { lease: leaseId(3) });
-  // More than one answer has, and all of them end first.
+  // More than fit in one response, and all of them expire first.
   const foreign = Array.from({ length: 1_100 }, (_, i) => root.lease.grant(100, { id: leaseId(10 + i) }));
   await Promise.all(foreign);
   await root.put("secret/2", "", { lease: leaseId(10) });
@@ -69,7 +67,7 @@ test("a user can watch everything that it may read", async () => {
     .then(...["secret/1", "shop/1", "war/1"].map((key) => op.put(key, "")))
     .commit();
   expect(await next()).toEqual(["shop/1"]);
-  // A new right counts at once, and the watch goes on.
+  // A new permission applies at once, and the watch continues.
   await root.put("war/2", "");
   await grant(root, "ann", "war/");
   await root.put("war/3", "");
@@ -77,7 +75,7 @@ test("a user can watch everything that it may read", async () => {
 });
 
 test.each(["quorate", "etcd"] as const)(
-  "a running program takes a new password, and keeps its lock and its watch (protocol of %s)",
+  "a running client picks up a new password, and keeps its lock and its watch (%s protocol)",
   async (protocol) => {
     const { node, root } = await member();
     let secret = PASSWORD;
@@ -97,7 +95,7 @@ test.each(["quorate", "etcd"] as const)(
   },
 );
 
-test("a token is valid although the clock of its service is a second ahead", async () => {
+test("a token is valid although its issuer's clock is a second ahead", async () => {
   const { node } = await member({ jwtKeyFile: jwtKeyFile() });
   const now = Date.now() / 1_000;
   const token = signed({ username: "ann", nbf: now + 1, exp: now + 60 });
@@ -105,7 +103,7 @@ test("a token is valid although the clock of its service is a second ahead", asy
   expect((await client.get("shop/1")).count).toBe(0);
 });
 
-test("a refusal names the right that is missing, and etcd's clients get etcd's text", async () => {
+test("a denial names the missing permission, and etcd clients get etcd's text", async () => {
   const { node, root, ann } = await member();
   const key = encodeUtf8("jobs/nightly");
   await root.request({ kind: "roleGrantPermission", name: "ann", permission: { type: "readwrite", key } });
@@ -126,7 +124,7 @@ test("a refusal names the right that is missing, and etcd's clients get etcd's t
   await expect(npm.put("jobs/other").value("")).rejects.toThrow(/: etcdserver: permission denied$/);
 });
 
-test("`quorate mirror` and `diff` need no right outside of their prefix, and each cluster has its own user", async () => {
+test("`quorate mirror` and `diff` need no permission outside their prefix, and each cluster has its own user", async () => {
   const [from, to] = await Promise.all([member(), member()]);
   await to.root.request({ kind: "userChangePassword", name: "ann", password: "another" });
   for (const key of ["shop/1", "war/1"]) await from.root.put(key, "");
@@ -138,7 +136,7 @@ test("`quorate mirror` and `diff` need no right outside of their prefix, and eac
   expect(await quorate(["diff", ...clusters, ...users])).toMatchObject({ code: 0, stderr: "" });
 });
 
-test("a user without the right to read may write keys with a time to live", async () => {
+test("a user without read permission can write keys with a TTL", async () => {
   const { node, root } = await member();
   const [key, rangeEnd] = ["log/", "log0"].map(encodeUtf8) as [Uint8Array, Uint8Array];
   await root.request({ kind: "roleGrantPermission", name: "ann", permission: { type: "write", key, rangeEnd } });
@@ -161,7 +159,7 @@ test("a password may end with a line break, and `ps` does not show it", async ()
   expect(shown).not.toContain(PASSWORD);
 });
 
-test("whoever grants `shop/*` or `shop/` hears that this is a single key", async () => {
+test("granting `shop/*` or `shop/` warns that this is a single key", async () => {
   const { node } = await member();
   const grant = ["--endpoints", new URL(node.clientUrl!).host, "role", "grant-permission", "ann", "read"];
   const env = { QUORATE_USER: `root:${PASSWORD}` };
@@ -190,7 +188,7 @@ test("a command without a user says how to give one", async () => {
   expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
 });
 
-test("health checks in `deploy` go on when the users are switched on", async () => {
+test("the health checks in `deploy` keep passing with authentication enabled", async () => {
   const { node } = await member();
   const [, docker = ""] = /HEALTHCHECK .* CMD (\[.*\])/.exec(readFileSync("deploy/Dockerfile", "utf8")) ?? [];
   const [, kubernetes = ""] = /command: \[(.*)\]/.exec(readFileSync("deploy/kubernetes/quorate.yaml", "utf8")) ?? [];
@@ -204,7 +202,7 @@ test("health checks in `deploy` go on when the users are switched on", async () 
   for (const [, ...args] of checks) expect((await quorate(args, { env })).code, args.join(" ")).not.toBe(0);
 });
 
-test("the backup of `deploy/systemd` gets its user as the guide says, and the member knows of the backup", async () => {
+test("the backup unit in `deploy/systemd` authenticates as the guide says, and the member records the backup", async () => {
   const { node, root } = await member();
   const guide = readFileSync("docs/operations/deployment.md", "utf8");
   const unit = readFileSync("deploy/systemd/quorate-backup.service", "utf8");
@@ -234,7 +232,7 @@ test("the backup of `deploy/systemd` gets its user as the guide says, and the me
   expect(members[0]!.now!.lastBackupAt).toBeGreaterThan(0);
 });
 
-describe("programs with etcd's clients, after their login has ended", () => {
+describe("etcd clients after their token has expired", () => {
   const TTL_MS = 300;
 
   const post = (node: Node, path: string, body: object, token = "", signal?: AbortSignal): Promise<Response> =>
@@ -248,7 +246,7 @@ describe("programs with etcd's clients, after their login has ended", () => {
     const answer = await post(node, "auth/authenticate", { name: "ann", password: PASSWORD });
     return ((await answer.json()) as { readonly token: string }).token;
   };
-  /** Logins that were made before this call have ended when it resolves. */
+  /** Resolves once all tokens issued before this call have expired. */
   const untilOver = async (node: Node): Promise<void> => {
     const token = await logIn(node);
     await expect.poll(async () => (await post(node, "kv/range", { key: base64("shop/1") }, token)).status).toBe(401);
@@ -270,13 +268,13 @@ describe("programs with etcd's clients, after their login has ended", () => {
     await watch("shop/2");
     for (const key of ["shop/1", "shop/2"]) await root.put(key, "");
     await expect.poll(() => seen).toEqual(["shop/1", "shop/2"]);
-    // A change of other users does not end them either.
+    // A change of other users does not cancel them either.
     await root.request({ kind: "userAdd", name: "bob", password: PASSWORD });
     await root.put("shop/1", "");
     await expect.poll(() => seen).toHaveLength(3);
   });
 
-  test("a stream of renewals goes on, and a call gets the lock for which it waited", async () => {
+  test("a keep-alive stream continues, and a waiting call gets its lock", async () => {
     const { node, root } = await member({ authTokenTtlMs: TTL_MS });
     using grpc = new GrpcClient(new URL(node.clientUrl!).host);
     const { id: lease } = await root.lease.grant(60);
@@ -298,7 +296,7 @@ describe("programs with etcd's clients, after their login has ended", () => {
     expect((await waiting).status).toBe(200);
   });
 
-  test("a JSON watch that ends because the users are switched on says so", async () => {
+  test("a JSON watch that is cancelled by enabling authentication reports the reason", async () => {
     const node = await openNode();
     const create = { create_request: { key: base64("shop/1") } };
     const lines = createInterface(Readable.fromWeb((await post(node, "watch", create)).body as ReadableStream));
@@ -311,11 +309,11 @@ describe("programs with etcd's clients, after their login has ended", () => {
 });
 
 requireBrowser();
-describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
   const browser = sharedBrowser();
   beforeAll(() => void built());
 
-  test("the page shows a user its locks and changes", async () => {
+  test("the web UI shows a user's own locks and changes", async () => {
     const { node, root, ann } = await member();
     await acquireLock(root, "secret/job");
     await acquireLock(ann, "shop/job");
@@ -334,7 +332,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.getByText("secret/1").count()).toBe(0);
   });
 
-  test("`quorate ui` shows what its user may see, and without a user the page asks for one", async () => {
+  test("`quorate ui` shows what its user may read, and without a user asks for credentials", async () => {
     const { node, root } = await member();
     await root.put("shop/price", "1");
     const at = ["ui", "--port", "0", "--endpoints", new URL(node.clientUrl!).host];
@@ -350,7 +348,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await stranger.getByText("Authentication is enabled.").waitFor();
   });
 
-  test("if users are switched on while somebody edits a key, the page asks for a login and keeps the text", async () => {
+  test("if authentication is enabled during an edit, the web UI asks for credentials and keeps the text", async () => {
     const node = await openNode();
     const root = node.client();
     await root.put("shop/price", "1");
@@ -372,7 +370,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
   });
 });
 
-test("who has lost the password of root hears of the way back", async () => {
+test("a wrong root password gives a link to the recovery steps", async () => {
   const { node } = await member();
   const { stderr } = await quorate(["get", "a", "--user", "root:forgotten", "--endpoints", node.clientUrl!]);
   expect(stderr).toContain("docs/operations/authentication.md#reset-a-lost-root-password");

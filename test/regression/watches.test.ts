@@ -1,4 +1,4 @@
-/** Watches of keys that rest while others change: a reconnection after a compaction is no reason to end them. */
+/** Watches of quiet keys must survive a reconnection after other keys' changes were compacted. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { Client, Watch } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
@@ -27,7 +27,7 @@ class Scene extends Story {
     return watch;
   }
 
-  /** Others write, and all that is forgotten. */
+  /** Writes other keys, and compacts those changes. */
   async forget(): Promise<void> {
     const { world, writer } = this;
     for (let i = 0; i < 20; i++) await world.settle(writer.put("busy", String(i)));
@@ -37,7 +37,7 @@ class Scene extends Story {
     await world.runFor(1_000);
   }
 
-  /** The watcher cannot reach any member, and its connections end, while this goes on. */
+  /** Partitions the watcher from all members and closes its connections while `meanwhile` runs. */
   async away(meanwhile: () => Promise<void>): Promise<void> {
     const { cluster, world } = this;
     for (const name of cluster.names) {
@@ -52,7 +52,7 @@ class Scene extends Story {
     }
   }
 
-  /** What the watch tells of the next change of its key. */
+  /** Changes the key, and returns what the watch reports. */
   async next(watch: Watch, key = "quiet"): Promise<string | undefined> {
     const { world, writer } = this;
     await world.settle(writer.put(key, "news"));
@@ -61,8 +61,8 @@ class Scene extends Story {
   }
 }
 
-describe("a watch of a quiet key goes on after a reconnection, though all that happened elsewhere is compacted", () => {
-  test("when the connection ends after the compaction", async () => {
+describe("a watch of a quiet key resumes after a reconnection, although the other keys' changes are compacted", () => {
+  test("when the connection closes after the compaction", async () => {
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     await scene.forget();
@@ -81,7 +81,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
     expect(await scene.next(watch)).toBe("news");
   });
 
-  test("at another member, when its own one ends for good", async () => {
+  test("on another member, when its own one dies", async () => {
     const scene = await Scene.open(3);
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     await scene.forget();
@@ -91,7 +91,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
     expect(await scene.next(watch)).toBe("news");
   });
 
-  test("when it watches a whole range of a namespace, from a revision of its own", async () => {
+  test("when it watches a range of a namespace from a given revision", async () => {
     const scene = await Scene.open();
     const { revision } = await scene.world.settle(scene.writer.put("app/quiet/1", "old"));
     const options = { prefix: true, startRevision: revision + 1, noDelete: true };
@@ -101,7 +101,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
     expect(await scene.next(watch, "app/quiet/2")).toBe("news");
   });
 
-  test("twice, though nothing at all happened to it in between", async () => {
+  test("twice, with no event in between", async () => {
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     for (let round = 0; round < 2; round++) {
@@ -113,7 +113,7 @@ describe("a watch of a quiet key goes on after a reconnection, though all that h
   });
 });
 
-describe("a watch goes on though all of the time without a connection is compacted, if nothing happened to its keys", () => {
+describe("a watch resumes although its whole disconnection is compacted, if its keys did not change", () => {
   test.each([
     ["a key that exists", "quiet", {}],
     ["a key that does not exist", "none", {}],
@@ -127,7 +127,7 @@ describe("a watch goes on though all of the time without a connection is compact
     expect(await scene.next(watch, key)).toBe("news");
   });
 
-  test("from a revision of its own, before anything was told", async () => {
+  test("from a given revision, before any event was delivered", async () => {
     const scene = await Scene.open();
     const { revision } = await scene.world.settle(scene.writer.put("quiet", "old"));
     const watch = await scene.opened(scene.watcher.watch("quiet", { startRevision: revision + 1 }));
@@ -150,8 +150,8 @@ describe("a watch goes on though all of the time without a connection is compact
   });
 });
 
-describe("a watch that is asked how far it is", () => {
-  test("before it stands answers once it does", async () => {
+describe("a progress request", () => {
+  test("made before the watch is created gets its response afterwards", async () => {
     const node = await openNode();
     const client = await openClient({ endpoints: [node.clientUrl!] });
     const { revision } = await client.put("busy", "1");
@@ -161,7 +161,7 @@ describe("a watch that is asked how far it is", () => {
     expect((await watch.next()).value).toMatchObject({ events: [], revision });
   });
 
-  test("while it has no connection answers after the next one is made", async () => {
+  test("made without a connection gets its response after reconnecting", async () => {
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     const { revision } = await scene.world.settle(scene.writer.put("busy", "1"));
@@ -172,9 +172,9 @@ describe("a watch that is asked how far it is", () => {
     expect(value).toMatchObject({ events: [], revision });
   });
 
-  test("while it catches up answers once it has", async () => {
+  test("made during catch-up gets its response once the watch is synced", async () => {
     const scene = await Scene.open();
-    // More than is sent to a reader that has not read yet.
+    // More than the flow control window of a reader that has not read yet.
     const value = "x".repeat(100_000);
     const first = await scene.world.settle(scene.writer.put("busy", value));
     for (let i = 1; i < 40; i++) await scene.world.settle(scene.writer.put("busy", value));

@@ -1,4 +1,4 @@
-/** Programs of which a process manager starts several workers, each with a member at the same address. */
+/** A process manager starts several workers of an application, each with a member at the same address. */
 import { expect, it } from "vitest";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { run } from "../support/program.ts";
@@ -10,14 +10,14 @@ async function opened(options: Readonly<Record<string, unknown>>): Promise<reado
 }
 
 it.each(["listenClientUrl", "listenPeerUrl"])(
-  "one worker gets the address, the other hears that it is taken: %s",
+  "one worker gets the address, and the other fails with ADDRESS_IN_USE: %s",
   async (option) => {
     const url = `ws://127.0.0.1:${await freeBlock(1)}`;
     expect(await opened({ [option]: url })).toEqual(["ADDRESS_IN_USE", url]);
   },
 );
 
-it("each worker gets a port of its own, where the system chooses", async () => {
+it("with port 0, each worker gets its own port", async () => {
   const [one, other] = await opened({ listenClientUrl: "ws://127.0.0.1:0" });
   expect([one, other]).toEqual([expect.stringContaining("ws:"), expect.stringContaining("ws:")]);
   expect(one).not.toBe(other);

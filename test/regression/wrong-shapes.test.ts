@@ -1,4 +1,7 @@
-/** What programs without types give: misspelled options, values of other types, nothing at all. One named error each, and nothing happens. */
+/**
+ * Invalid arguments from untyped callers: misspelled options, wrong types, missing values. Each gives one specific
+ * error and has no effect.
+ */
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { afterAll, describe, expect, it } from "vitest";
@@ -25,7 +28,7 @@ import { temporaryDir } from "../support/directory.ts";
 import { openClient, openNode } from "../support/node.ts";
 
 type Given = readonly unknown[];
-/** As a program in JavaScript calls it. */
+/** A function as plain JavaScript calls it. */
 type Untyped = (...given: Given) => unknown;
 
 const node = await openNode({}, afterAll);
@@ -36,7 +39,7 @@ await client.put("a", "1");
 
 const revision = async (): Promise<number> => (await client.get("a")).header.revision;
 
-/** Does it, to the first answer of what goes on for ever. `undefined`: no error. */
+/** Makes the call, and for a stream waits for its first response. Returns the error, or `undefined`. */
 async function errorOf(call: () => unknown): Promise<unknown> {
   try {
     const made = await call();
@@ -46,10 +49,10 @@ async function errorOf(call: () => unknown): Promise<unknown> {
       const first = stream.next();
       const opened = "opened" in stream ? (stream.opened as () => Promise<unknown>)() : first;
       opened.catch(() => {});
-      // A watch and an observer that were let in wait for what does not come.
+      // An accepted watch or observer would wait for ever.
       await Promise.race([first, opened, client.get("a").then(() => client.get("a"))]);
       first.catch(() => {});
-      // A generator takes this in with its next answer, which may never come; closing the client ends it.
+      // A generator handles this only after its next response, which may never come. Closing the client ends it.
       stream.return?.().catch(() => {});
     } else if ("close" in made) await (made.close as () => Promise<void>)();
     return undefined;
@@ -58,7 +61,7 @@ async function errorOf(call: () => unknown): Promise<unknown> {
   }
 }
 
-/** Every public call, with arguments that are right. The last one is its options. */
+/** Every public call, with valid arguments. The last one is its options. */
 function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> {
   const method = (target: object, name: string): Untyped => {
     const call = Reflect.get(target, name) as Untyped;
@@ -184,7 +187,7 @@ const isOptions = (value: unknown): value is object =>
   typeof value === "object" && value !== null && Object.getPrototypeOf(value) === Object.prototype;
 
 describe("an unknown option", () => {
-  it("of Node.open is refused with the name that was meant, before anything is written", async () => {
+  it("of Node.open is rejected with a suggestion, before anything is written", async () => {
     const misspelled: object = { dri: join(temporaryDir(), "data") };
     const error = await errorOf(() => Node.open(misspelled));
     expect(error).toMatchObject({ code: "BAD_CONFIG", outcome: "rejected" });
@@ -201,14 +204,14 @@ describe("an unknown option", () => {
     ["connect", { endpoint: "127.0.0.1:7400" }, "endpoints"],
     ["Session.open", { tll: 5 }, "ttl"],
     ["stm", { isolationLevel: "Serializable" }, "isolation"],
-  ])("of %s (%o) is refused for %s", async (name, options, meant) => {
+  ])("of %s (%o) is rejected with the suggestion %s", async (name, options, meant) => {
     const [call, given] = calls(client)[name]!;
     const error = await errorOf(() => call(...given.slice(0, -1), options));
     expect(error).toBeInstanceOf(StoreError);
     expect(String(error)).toContain(`did you mean ${meant}?`);
   });
 
-  it("is refused by every public call that takes options, and none of them writes", async () => {
+  it("is rejected by every public call that takes options, and none of them writes", async () => {
     const before = await revision();
     const taken: string[] = [];
     for (const of of [client, remote]) {
@@ -224,14 +227,14 @@ describe("an unknown option", () => {
   });
 });
 
-describe("a known option of another type", () => {
+describe("a known option with the wrong type", () => {
   it.each([
     ["get", { prefix: "yes" }, "prefix"],
     ["put", { prevKv: 1 }, "prevKv"],
     ["put", { signal: new AbortController() }, "signal"],
     ["Node.open", { heartbeatIntervalMs: "100" }, "heartbeatIntervalMs"],
     ["Node.open", { peers: [{ name: "n1" }] }, "peers[0].peerUrl"],
-  ])("of %s (%o) is refused by name", async (name, options, option) => {
+  ])("of %s (%o) is rejected with its name", async (name, options, option) => {
     const before = await revision();
     const [call, given] = calls(client)[name]!;
     const error = await errorOf(() => call(...given.slice(0, -1), options));
@@ -242,7 +245,7 @@ describe("a known option of another type", () => {
 });
 
 describe("connect", () => {
-  it("takes one endpoint as a text", async () => {
+  it("accepts a single endpoint as a string", async () => {
     const endpoints: unknown = node.clientUrl;
     const one = await connect({ endpoints } as Parameters<typeof connect>[0]);
     const { kvs } = await one.get("a");
@@ -251,7 +254,7 @@ describe("connect", () => {
   });
 });
 
-/** No options are right, and so is any text where one is expected. */
+/** Missing or empty options are valid, and so is any string where one is expected. */
 function isWrong(value: unknown, right: unknown): boolean {
   if (typeof right === "string") return typeof value !== "string";
   return !isOptions(right) || (value !== undefined && !(isOptions(value) && Object.keys(value).length === 0));
@@ -265,10 +268,10 @@ async function inTime(answer: Promise<unknown>): Promise<unknown> {
   return Promise.race([answer, hang]).finally(() => limit.abort());
 }
 
-describe("arguments of any other shape", () => {
+describe("arguments of any wrong type", () => {
   const WRONG: Given = [undefined, null, -1, Number.NaN, 5n, true, "x", [null], { x: 1 }, () => {}, Symbol("s")];
 
-  it.each(["in process", "over a socket"])("never end in a raw TypeError or a hang, %s", async (way) => {
+  it.each(["in process", "over a socket"])("never cause a raw TypeError or a hang, %s", async (way) => {
     const raw: string[] = [];
     for (const [name, [call, given]] of Object.entries(calls(way === "in process" ? client : remote))) {
       for (const [i] of given.entries()) {
@@ -278,7 +281,7 @@ describe("arguments of any other shape", () => {
           const what = `${name}, argument ${i}: ${typeof wrong} ${String(wrong)}`;
           const error = await inTime(errorOf(() => call(...given.with(i, wrong))));
           if (error === undefined) continue;
-          // `RangeError`: of the functions that make ids.
+          // The id constructors throw `RangeError`.
           if (!StoreError.is(error) && !(error instanceof RangeError)) raw.push(`${what}: ${error}`);
           if ((await revision()) !== before) raw.push(`${what}: refused, but something was written`);
         }

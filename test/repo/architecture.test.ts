@@ -28,7 +28,7 @@ const LAYERS = [
   "src/base",
 ].map((line) => line.split("  "));
 
-/** Imports that point downwards, but are forbidden all the same. Paths are relative to `src`. */
+/** Downward imports that are forbidden anyway. Paths are relative to `src`. */
 const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly because: string }[] = [
   {
     from: /^(ui|browser|concurrency|client|health|lock-queue|transport)\b/,
@@ -112,7 +112,7 @@ const WORLD: readonly Rule[] = [
 
 const PURE_REASON = "a pure folder gives the same outputs for the same inputs, on every member and in every replay";
 
-/** Beyond that, nothing that differs between two members: the pure folders calculate, and synchronously. */
+/** Further rules for the pure folders: they must be deterministic and synchronous. */
 const PURE: readonly Rule[] = [
   rule(/(?<![\w.])process\s*\./g, "process", PURE_REASON, "take it as an argument"),
   rule(/(?<![\w.])console\s*\./g, "console", PURE_REASON, "return what happened; the shell logs"),
@@ -142,7 +142,7 @@ function rule(pattern: RegExp, what: string, reason: string, remedy: string): Ru
   return { pattern, what, reason, remedy };
 }
 
-/** Comments become blanks; so do the insides of texts, unless they are kept for reading import paths. */
+/** Blanks comments, and also string contents unless they are kept for reading import paths. */
 function blank(source: string, keepTexts: boolean): string {
   // One alternative each: line comment, block comment, "..." and '...', then `...` without its ${} parts told apart.
   const token = /\/\/[^\n]*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\.|[^`\\])*`/g;
@@ -245,7 +245,7 @@ function circles(all: readonly Source[]): string[][] {
   return found;
 }
 
-/** The longest function that these folders may have, with everything in it. */
+/** The maximum length of a function in these folders, including nested functions. */
 const LINES_MAX = 80;
 const SHORT_FUNCTIONS = /^src\/(replica|server)\//;
 
@@ -269,7 +269,7 @@ function lengthProblems({ file, text }: Source): string[] {
 
 function ruleProblems(source: Source, rules: readonly Rule[]): string[] {
   const problems: string[] = [];
-  // Module names stand in texts, everything else in code.
+  // Module names are in strings, everything else is in code.
   const withTexts = blank(source.text, true);
   const code = blank(source.text, false);
   for (const { pattern, what, reason, remedy } of rules) {
@@ -303,27 +303,27 @@ describe("architecture", () => {
     ]);
   });
 
-  test("no folder, and no file of src, is part of an import circle", () => {
+  test("no folder, and no file of src, is part of an import cycle", () => {
     const matters = (entry: string): boolean => entry.endsWith("/") || entry.startsWith("src/");
     expect(circles(everything).filter((circle) => circle.some(matters))).toEqual([]);
   });
 
-  test("a function in the replica and the server can be read at once", () => {
+  test("no function in the replica or the server exceeds 80 lines", () => {
     expect(sources.filter(({ file }) => SHORT_FUNCTIONS.test(file)).flatMap(lengthProblems)).toEqual([]);
   });
 
-  test("only the edge of the world touches time, chance, Node and libraries with timers", () => {
+  test("only the shell uses time, randomness, Node.js and libraries with timers", () => {
     const inside = sources.filter(({ file }) => !SHELL.test(file));
     const problems = inside.flatMap((source) => ruleProblems(source, WORLD));
     expect(problems).toEqual([]);
   });
 
-  test("pure folders calculate: no process, console, locale or asynchronous code", () => {
+  test("pure folders use no process, console, locale or asynchronous code", () => {
     const pure = sources.filter(({ file }) => PURE_FOLDERS.test(file));
     expect(pure.flatMap((source) => ruleProblems(source, PURE))).toEqual([]);
   });
 
-  test("the package uses every file: what only tests and scripts need stands beside them", () => {
+  test("every file in src is reachable from the package's entry points", () => {
     const entries = ["index.ts", "testing/index.ts", "cli/main.ts", "browser.ts", "ui/start.ts", "ui/main.tsx"];
     // The build for browsers uses these instead of libraries.
     const replacements = ["protocol/small-packr.ts", "browser/no-snapshots.ts"];
@@ -354,13 +354,13 @@ describe("the checker itself", () => {
   const importing = (file: string, ...paths: string[]): Source =>
     source(file, paths.map((path) => `import type { X } from "${path}";\n`).join(""));
 
-  test("sees an import upwards, also of a type", () => {
+  test("detects an upward import, also of a type", () => {
     expect(importProblems(importing("lease/lessor.ts", "../kv/store.ts"))).toEqual([
       expect.stringContaining("src/lease/lessor.ts:1 imports src/kv/store.ts"),
     ]);
   });
 
-  test("sees a circle of files through a third one, and a circle of folders", () => {
+  test("detects an indirect cycle of files, and a cycle of folders", () => {
     const files = [
       importing("kv/a.ts", "./b.ts"),
       importing("kv/b.ts", "./c.ts"),
@@ -379,7 +379,7 @@ describe("the checker itself", () => {
     expect(lengthProblems(source("server/x.ts", long("class A {", "}")))).toEqual([]);
   });
 
-  test("sees an import across a border", () => {
+  test("detects a forbidden downward import", () => {
     expect(importProblems(importing("server/server.ts", "../base/ids.ts", "../platform/node/clock.ts"))).toEqual([
       expect.stringContaining("src/server/server.ts:2"),
     ]);
@@ -407,7 +407,7 @@ describe("the checker itself", () => {
     "/** performance\n * Math.random() */",
     'const text = "setTimeout(now)";',
     "clock.setTimer(5); const lastDate = 1; x.performance = 2;",
-  ])("leaves alone: %s", (text) => {
+  ])("allows: %s", (text) => {
     expect(ruleProblems(source("server/x.ts", text), WORLD)).toEqual([]);
   });
 });

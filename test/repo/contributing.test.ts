@@ -9,7 +9,7 @@ import { build } from "esbuild";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 const PAGES = ["CONTRIBUTING.md", "docs/internals/tour.md"];
-/** Within the project, so that packages are found, and where git does not look. */
+/** Inside the project, so that packages resolve, and ignored by git. */
 const copy = resolve(".sim", `recipes-${process.pid}`);
 
 /** What the bundle of the new tests finds: vitest's `expect`, and a `require` for packages that want one. */
@@ -55,7 +55,7 @@ function inserted(source: string, place: string, code: string, file: string): st
   return `${parts[0]}${anchor}${isWholeLine ? `\n${code.trimEnd()}` : code.trimEnd()} ${parts[1]}`;
 }
 
-/** The row of the recipe's request, and what is missing in it each time. */
+/** The table row of the example request, with one required part left out each time. */
 function forgotten(): string {
   const row = steps
     .map(({ code }) => /usage: (\{ wire: .+ \}),\n/.exec(code)?.[1])
@@ -110,7 +110,7 @@ test.each([
   expect(files.size).toBeLessThanOrEqual(most);
 });
 
-test("the steps compile, and without a field, a key, a rule or a handler they do not", () => {
+test("the steps compile, and fail to compile without a field, a key, a rule or a handler", () => {
   const { status, stdout } = spawnSync(process.execPath, ["node_modules/ts7/bin/tsc", "-p", copy], {
     encoding: "utf8",
   });
@@ -125,7 +125,7 @@ test("the tests that they add pass", async () => {
     writeFileSync(join(copy, file), code.replace(/^import .* from "vitest";\n/m, collecting));
   }
   const entry = added.map(({ file }, i) => `export { tests as tests${i} } from "./${file}";\n`).join("");
-  // One bundle, in a folder of packages: vitest would load hundreds of sources one by one.
+  // One bundle, in `node_modules`, because vitest would load hundreds of sources one by one.
   const outfile = join(copy, "node_modules/added.mjs");
   await build({
     stdin: { contents: entry, resolveDir: copy },

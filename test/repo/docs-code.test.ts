@@ -1,6 +1,6 @@
 /**
- * The code of the pages below runs as it stands, each piece on a member of its own. It must print what its comments say:
- * `console.log(x); // what it prints`, several lines parted by ` | `. A text in quotes needs no comment.
+ * Runs the code blocks of the docs unmodified, each against its own member. A block must print what its comments say:
+ * `console.log(x); // what it prints`, with several lines separated by ` | `. A string literal needs no comment.
  */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, resolve } from "node:path";
@@ -10,7 +10,7 @@ import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../support/build.ts";
 import { temporaryDir } from "../support/directory.ts";
 
-// Some pieces import the package by its name.
+// Some code blocks import the package by its name.
 built();
 
 const GUIDES = readdirSync("docs/guide").filter((name) => name !== "browsers.md");
@@ -20,7 +20,7 @@ const PAGES = [
   "docs/internals/raft.md",
   "docs/internals/tour.md",
 ];
-/** Where the pages take a cluster to be. */
+/** The cluster address that the docs assume. */
 const RUNNING = "127.0.0.1:7400";
 
 function piecesOf(page: string): string[] {
@@ -40,7 +40,7 @@ function saidBy(code: string): string[] {
   });
 }
 
-/** Ports that the text names are free ones here. */
+/** Replaces the ports in the code with free ones. */
 async function withFreePorts(code: string): Promise<string> {
   const named = [...new Set(code.match(/\b74\d\d\b/g))];
   const first = named.length === 0 ? 0 : await freeBlock(named.length);
@@ -51,7 +51,7 @@ describe.each(PAGES)("%s", (page) => {
   test.each(piecesOf(page).map((code, i) => [i + 1, code.split("\n")[0], code] as const))(
     "%i: %s",
     async (i, _, code) => {
-      // Within the project, so that packages are found, and where git does not look.
+      // Inside the project, so that packages resolve, and ignored by git.
       mkdirSync(".sim", { recursive: true });
       const file = resolve(".sim", `docs-${basename(page)}-${i}-${process.pid}.ts`);
       const node = await quorate.Node.open(code.includes(RUNNING) ? { listenClientUrl: "ws://127.0.0.1:0" } : {});

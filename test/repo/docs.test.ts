@@ -1,4 +1,4 @@
-/** Documents say what the code does: the error table, npm scripts, links and examples. */
+/** The docs match the code: the error table, npm scripts, links and examples. */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -56,7 +56,7 @@ describe("documents", () => {
     }
   });
 
-  test("no page leads a reader to `npx quorate` where npm would ask its registry for it", () => {
+  test("no page suggests `npx quorate` where npm would fetch it from the registry", () => {
     // In a clone, and in README.md's folders, npx finds the command.
     const history = ["CHANGELOG.md", "docs/internals/found-bugs.md"];
     for (const page of PAGES.filter((name) => name !== "README.md" && !history.includes(name))) {

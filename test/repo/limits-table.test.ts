@@ -1,4 +1,4 @@
-/** The table of docs/reference/limits.md says what the code does, and names a test for each limit. */
+/** The table of docs/reference/limits.md matches the code, and names a test for each limit. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

@@ -10,7 +10,7 @@ import { Story } from "../support/story.ts";
 
 const SOURCES = fileURLToPath(new URL("../../src", import.meta.url));
 const PUTS = 20;
-/** Stand-ins for the disk, the network and the clock. A put of a real cluster does without them. */
+/** The simulated disk, network and clock, which a real put does not use. */
 const SIMULATED = /^testing\/|\/memory/;
 
 interface Puts {
@@ -46,12 +46,12 @@ async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
   return { callsOf: (name) => counts.get(name)! / PUTS };
 }
 
-/** All three members together. Less is not possible as long as each of them writes each put, and confirms it. */
+/** Totals for all three members. This is the minimum if each member writes and acknowledges each put. */
 const PUT = { messages: 4, writes: 3, turns: 8 };
-/** A tick of the clock, or a ping. */
+/** Allowance for a clock tick or a ping. */
 const BESIDE = 0.5;
 
-test("a put of one caller costs two messages and two turns at each follower, and one write everywhere", async () => {
+test("a single client's put costs two messages and two event loop iterations per follower, and one write per member", async () => {
   // As on one machine.
   const { callsOf } = await callsOfPuts({ latencyMs: [0.02, 0.05], syncMs: [0.4, 0.6] });
   expect(callsOf("storage/wal.ts append")).toBe(PUT.writes);

@@ -1,4 +1,7 @@
-/** A program, or an old library in it, has added a method to every object. Prints what a member in it answers, and ends. */
+/**
+ * An application that has added a method to `Object.prototype`, as some old libraries do. Prints the responses of its
+ * embedded member, and exits.
+ */
 import { request } from "node:http";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -38,7 +41,7 @@ for (const path of ["/health", "/version", "/metrics", "/readyz", "/readyz/const
   answers[path] = await ask(path);
 answers.gateway = await ask("/v3/kv/range", '{"key":"YQ==","constructor":1,"__proto__":{"limit":"x"}}');
 
-// What a page of metrics measures from then on comes with the next garbage collection.
+// The metrics that a scrape enables are updated at the next garbage collection.
 setFlagsFromString("--expose-gc");
 runInNewContext("gc")();
 answers["after a collection"] = await ask("/health");

@@ -1,4 +1,4 @@
-/** Any request, response and error that can be asked, answered or raised. */
+/** fast-check arbitraries for every request, response and error. */
 import fc from "fast-check";
 import { ERRORS, type ErrorCode, type ErrorDetails, StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids.ts";
@@ -300,7 +300,7 @@ const header: fc.Arbitrary<ResponseHeader> = fc.record({
   raftTerm: count.map(term),
 });
 
-/** A clone is plain all through; a decoded header is not. */
+/** A clone is plain throughout, but a decoded header is a class instance. */
 const stamped = <T extends { readonly header: ResponseHeader }>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T> =>
   plain(arbitrary).map((response) => {
     const { clusterId, memberId, revision, raftTerm } = response.header;

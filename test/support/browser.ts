@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { type Browser, type BrowserContextOptions, type BrowserServer, chromium, type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 
-/** `undefined`: there is none, and its tests are skipped by name. */
+/** `undefined` if none is installed. Its tests are then skipped. */
 export const BROWSER: string | undefined = ["chromium", "chromium-browser", "google-chrome"].find(
   (name) => spawnSync(name, ["--version"], { stdio: "ignore" }).status === 0,
 );
@@ -17,7 +17,7 @@ export function requireBrowser(): void {
 
 export interface SharedBrowser {
   page(options?: BrowserContextOptions): Promise<Page>;
-  /** Stops all its processes, as a machine does that sleeps, or lets them go on. */
+  /** Pauses or resumes all its processes, like a machine that sleeps. */
   sleep(isAsleep: boolean): void;
 }
 
@@ -28,7 +28,7 @@ export function sharedBrowser(): SharedBrowser {
   beforeAll(async () => {
     if (BROWSER === undefined) return;
     const executablePath = spawnSync("which", [BROWSER], { encoding: "utf8" }).stdout.trim();
-    // Whatever a page wanted to load from another machine would fail. `stranger.example` points at this one.
+    // Any load from another machine fails. `stranger.example` resolves to this one.
     const hosts = "MAP stranger.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1";
     const args = ["--disable-dev-shm-usage", `--host-resolver-rules=${hosts}`];
     server = await chromium.launchServer({ executablePath, args });
@@ -41,14 +41,14 @@ export function sharedBrowser(): SharedBrowser {
       onTestFinished(() => page.close());
       return page;
     },
-    // It leads a group of processes.
+    // It leads a process group.
     sleep: (isAsleep) => void process.kill(-server.process().pid!, isAsleep ? "SIGSTOP" : "SIGCONT"),
   };
 }
 
 /**
- * Does what a browser does when somebody translates the page: it puts another element in the place of each text, but not
- * where `translate` is "no". Returns the number of these texts.
+ * Simulates a browser's translation: replaces each text node with an element, except where `translate` is "no". Returns
+ * the number of replaced texts.
  */
 export const translate = (page: Page): Promise<number> =>
   page.evaluate(`{

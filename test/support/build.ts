@@ -1,4 +1,4 @@
-/** The build, which tests that start processes run, as users do. The first of them makes it if the source is newer. */
+/** The build, for tests that start processes as users do. The first such test rebuilds it if the sources are newer. */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -6,9 +6,9 @@ import { fileURLToPath } from "node:url";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const DIST: string = join(root, "dist");
-/** Test files run beside each other, and one build serves all. */
+/** Test files run in parallel and share one build. */
 const LOCK = join(root, "node_modules/.cache/quorate-build");
-/** A build that takes longer was ended, and left its lock. */
+/** A lock older than this was left by a killed build. */
 const BUILD_MS = 120_000;
 
 let isBuilt = false;

@@ -4,7 +4,7 @@ import { onTestFinished } from "vitest";
 import { MAIN } from "./cli.ts";
 import { binaryOf } from "./registry.ts";
 
-/** The path of the binary. `undefined`: there is none for this machine, or npm's registry does not answer. */
+/** The path of the binary. `undefined` if there is none for this machine, or npm's registry is unreachable. */
 export function findBun(): Promise<string | undefined> {
   return binaryOf(
     `@oven/bun-${process.platform}-${process.arch === "arm64" ? "aarch64" : process.arch}`,

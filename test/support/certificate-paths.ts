@@ -1,4 +1,4 @@
-/** Where `quorate certs init` writes what members and clients show to each other. */
+/** The paths of the certificates that `quorate certs init` writes. */
 import { join } from "node:path";
 import type { ClientTls, MemberTls } from "../../src/node/tls.ts";
 
@@ -7,7 +7,7 @@ export function clientTls(dir: string): ClientTls {
   return { trustedCaFile: file("ca.crt"), certFile: file("client.crt"), keyFile: file("client.key") };
 }
 
-/** Of a member on this machine. */
+/** The files of a member on localhost. */
 export function memberTls(dir: string): MemberTls {
   const file = (name: string): string => join(dir, "localhost", name);
   return { trustedCaFile: file("ca.crt"), certFile: file("member.crt"), keyFile: file("member.key") };

@@ -7,7 +7,7 @@ import { type Logger, silent } from "../../src/platform/log.ts";
 import { CertificateFiles, Tls, type TlsFiles, type TlsOptions } from "../../src/transport/node/tls.ts";
 import { WebSocketNetwork, type WebSocketNetworkOptions } from "../../src/transport/node/websocket.ts";
 
-/** Ended half an hour ago. */
+/** Expired half an hour ago. */
 export const EXPIRED_DAYS = -1 / 48;
 
 interface PemFiles extends TlsFiles {
@@ -16,7 +16,7 @@ interface PemFiles extends TlsFiles {
   readonly trustedCaFile: string;
 }
 
-/** A folder with an authority and certificates, as `quorate certs init` makes it. `remove` it at the end. */
+/** A directory with a CA and certificates, as `quorate certs init` makes it. Call `remove` at the end. */
 export class CertificateFolder {
   readonly dir: string = mkdtempSync(join(tmpdir(), "quorate-certs-"));
 
@@ -26,7 +26,7 @@ export class CertificateFolder {
     return folder;
   }
 
-  /** New certificates of the same authority. */
+  /** Issues new certificates from the same CA. */
   renew(days = 1, hosts: readonly string[] = ["m1"]): Promise<void> {
     return makeCertificates(
       this.dir,
@@ -57,7 +57,7 @@ export class CertificateFolder {
   }
 }
 
-/** A network that shows and trusts what is in these files, at both ends of a connection. */
+/** A network with mutual TLS that presents and trusts the certificates in these files. */
 export function secureNetwork(
   files: TlsFiles,
   log: Logger = silent,

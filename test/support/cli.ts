@@ -23,7 +23,7 @@ export interface RunOptions {
   readonly program?: readonly string[];
 }
 
-/** A process whose output is collected, killed when the test ends whatever happened. */
+/** A process whose output is collected. It is always killed when the test ends. */
 export class Running {
   readonly child: ChildProcess;
   readonly ended: Promise<Ran>;
@@ -56,7 +56,7 @@ export class Running {
     });
   }
 
-  /** Waits until the output so far satisfies this; throws if the process ends first. */
+  /** Waits until the output satisfies `done`. Throws if the process exits first. */
   async until(done: (running: this) => boolean): Promise<void> {
     while (!done(this)) {
       if (this.child.exitCode !== null || this.child.signalCode !== null) {

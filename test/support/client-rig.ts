@@ -1,4 +1,7 @@
-/** A server's listener and clients of it, on virtual time and a network in memory. Every frame either side sends is kept. */
+/**
+ * A client listener and its clients, on virtual time and an in-memory network. Records every frame that either side
+ * sends.
+ */
 import { expect, onTestFinished } from "vitest";
 import type { StoreError } from "../../src/base/errors.ts";
 import { revision, term } from "../../src/base/ids.ts";
@@ -26,7 +29,7 @@ export function answer<R extends Result>(result: R): Response<R> {
 
 export const PUT_ANSWER = answer({ kind: "put", revision: revision(5) });
 
-/** A request that waits for its answer, in the order of arrival. */
+/** A request that waits for its response. */
 export interface Held {
   readonly request: Request;
   readonly call: CallOptions;
@@ -44,7 +47,7 @@ export class Rig {
   readonly logged: string[] = [];
   readonly sentByServer: Uint8Array[] = [];
   readonly sentByClients: Uint8Array[] = [];
-  /** Requests that reached the handler, when it was not given. */
+  /** The requests that reached the default handler, in order of arrival. */
   readonly held: Held[] = [];
   /** What the listener does when the member follows another leader. */
   announceLeader: () => void = () => expect.fail("the listener does not ask for news of the leader");
@@ -94,7 +97,7 @@ export class Rig {
     return rig;
   }
 
-  /** A connection that says whatever a test makes it say. */
+  /** A raw connection on which a test can send any frame. */
   async raw(): Promise<RawConnection> {
     const dialing = this.#client.network.dial(URL, { maxFrameBytes: 1 << 30, timeoutMs: 1_000 });
     return new RawConnection(await this.world.settle(dialing));
@@ -115,7 +118,7 @@ export class Rig {
     );
   }
 
-  /** Lets everything that is under way arrive. */
+  /** Delivers everything in flight. */
   async quiet(): Promise<void> {
     await this.world.runFor(10);
   }
@@ -128,13 +131,13 @@ export class Rig {
     expect(await this.world.until(holds, 60_000)).toBe(true);
   }
 
-  /** The error with which it ends, and after how long. Somebody must let time pass meanwhile. */
+  /** Returns the promise's error, and how long it took. The caller must advance the time. */
   async caught(promise: Promise<unknown>): Promise<{ readonly error: StoreError; readonly afterMs: number }> {
     const begun = this.world.clock.now();
     return { error: await failure(promise), afterMs: this.world.clock.now() - begun };
   }
 
-  /** The same, and lets time pass until then. */
+  /** The same, but advances the time itself. */
   failure(promise: Promise<unknown>): Promise<{ readonly error: StoreError; readonly afterMs: number }> {
     return this.settle(this.caught(promise));
   }

@@ -1,4 +1,4 @@
-/** A clock whose time runs as fast as its events can: each takes a turn of the real loop, in the order of their times. */
+/** A clock that runs as fast as possible: one event per iteration of the real event loop, in time order. */
 import type { Clock, Timer } from "../../src/platform/clock.ts";
 import type { VirtualClock } from "../../src/testing/virtual-clock.ts";
 

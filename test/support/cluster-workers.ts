@@ -1,6 +1,6 @@
 /**
- * Two workers of `node:cluster`, as process managers start a program twice, open a member each with the same options. Prints what each of them
- * got: an address or the code of an error.
+ * Two `node:cluster` workers, as a process manager starts them, each open a member with the same options. Prints each
+ * one's address or error code.
  */
 import cluster from "node:cluster";
 import { Node, type NodeOptions, StoreError } from "../../src/index.ts";

@@ -1,12 +1,12 @@
 import type { Connection } from "../../src/transport/network.ts";
 
 /**
- * "before sending": the request is lost. "after sending": only its answer is lost. "before receiving": the answer has
- * arrived, but the client does not see it.
+ * "before sending": the request is lost. "after sending": only its response is lost. "before receiving": the response
+ * has arrived, but the client does not see it.
  */
 export type CutMoment = "before sending" | "after sending" | "before receiving";
 
-/** Cuts the connection at the first moment for which `strikes` returns true. */
+/** Breaks the connection at the first moment for which `strikes` returns true. */
 export function cutting(connection: Connection, strikes: (moment: CutMoment) => boolean): Connection {
   let isTruncated = false;
   const cut = (): void => {

@@ -12,7 +12,9 @@ export function temporaryDir(atEnd: (remove: () => void) => void = onTestFinishe
   return dir;
 }
 
-/** A directory in memory if there is room. For tests that write many files but do not test the disk. Then they do not wait for it. */
+/**
+ * A directory in memory, if there is enough space. It speeds up tests that write many files but do not test the disk.
+ */
 export function fastDirectory(): string {
   try {
     accessSync("/dev/shm", constants.W_OK);

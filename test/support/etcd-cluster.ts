@@ -1,6 +1,6 @@
 /**
- * Members started with etcd's flags: a real `etcd`, or quorate behind the same flags (`as-etcd.mjs`). Each is a process of its own that
- * ends with this one, however this one ends.
+ * Members started with etcd's flags: a real `etcd`, or quorate behind the same flags (`as-etcd.mjs`). Each is a child
+ * process that dies with this one.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -17,10 +17,10 @@ export const QUORATE = fileURLToPath(new URL("../compat/etcd-clients/as-etcd.mjs
 const READY = "ready to serve client requests";
 const READY_MS = 60_000;
 const LOG_CHARS_MAX = 4_000;
-/** Kills the process whose id it is given once its own input ends, as it does when this process dies. */
+/** Kills the given process when its stdin closes, which happens when this process dies. */
 const GUARD = 'read -r _; kill -9 "$0"';
 
-/** Ends the child with this process, however this one ends. */
+/** Kills the child when this process exits, for whatever reason. */
 export function endTogether(child: ChildProcess): void {
   const guard = spawn("/bin/sh", ["-c", GUARD, String(child.pid)], { stdio: ["pipe", "ignore", "ignore"] });
   child.once("exit", () => guard.kill("SIGKILL"));
@@ -33,9 +33,9 @@ interface Member {
 }
 
 export interface MemberOptions {
-  /** Files for TLS at the port of clients, who need a certificate then. */
+  /** The files for mutual TLS on the client port. */
   readonly tls?: Readonly<Record<"certFile" | "keyFile" | "trustedCaFile", string>>;
-  /** Of each member, beside those that are needed. */
+  /** Additional flags for each member. */
   readonly flags?: readonly string[];
 }
 
@@ -113,7 +113,7 @@ export class EtcdCluster {
     }).finally(() => clearTimeout(timer));
   }
 
-  /** SIGKILL is a crash, SIGTERM an orderly end. Resolves once the process is gone. */
+  /** SIGKILL is a crash, SIGTERM a graceful shutdown. Resolves once the process has exited. */
   async end(index: number, signal: "SIGKILL" | "SIGTERM"): Promise<void> {
     const member = this.#members[index]!;
     const child = member.process;

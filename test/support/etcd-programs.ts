@@ -1,4 +1,4 @@
-/** Other people's clients, unmodified: a small program for each, what it takes to run it, and the transcript that a real etcd gives. */
+/** Unmodified third-party etcd clients: a small program for each, how to run it, and its transcript on a real etcd. */
 import { spawn, spawnSync } from "node:child_process";
 import { copyFileSync, cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,9 +8,9 @@ import { EtcdCluster } from "./etcd-cluster.ts";
 import { EtcdUsers } from "./etcd-users.ts";
 
 const HERE = fileURLToPath(new URL("../compat/etcd-clients/", import.meta.url));
-/** What programs are built into, made once. `npm ci` clears it away. */
+/** The build cache of the programs. `npm ci` clears it. */
 const CACHE = fileURLToPath(new URL("../../node_modules/.cache/quorate-clients", import.meta.url));
-/** Ends a hang only. */
+/** Only catches hangs. */
 const RUN_MS = 110_000;
 
 export interface Program {
@@ -19,19 +19,25 @@ export interface Program {
   readonly tool: string;
   /** In `npm test`. Others run by `npx tsx test/compat/etcd-clients/run.ts`. */
   readonly inCi: boolean;
-  /** Builds or installs what it needs; gives the command line. Throws `Unreachable` if a registry does not answer. */
+  /**
+   * Builds or installs what it needs, and returns the command line. Throws `Unreachable` if a registry does not
+   * respond.
+   */
   readonly prepare: () => readonly string[];
-  /** That run when it starts. Default 1. */
+  /** How many members it needs. Default 1. */
   readonly members?: number;
-  /** Ends a hang only. Default `RUN_MS`. */
+  /** Only catches hangs. Default `RUN_MS`. */
   readonly runMs?: number;
-  /** What it prints on etcd too, once it has to log in, in place of what `expected/` has. */
+  /** The lines that differ from `expected/` with authentication enabled, as they do on etcd. */
   readonly asUser?: Readonly<Record<string, string>>;
-  /** Takes from the output what is the same each time. The whole output is kept in `node_modules/.cache/quorate-clients/NAME.log`. */
+  /**
+   * Extracts the deterministic part of the output. The whole output is kept in
+   * `node_modules/.cache/quorate-clients/NAME.log`.
+   */
   readonly show?: (output: string) => string;
 }
 
-/** The packages that a program needs could not be had. That says nothing about quorate. */
+/** The packages that a program needs could not be fetched. That says nothing about quorate. */
 export class Unreachable extends Error {}
 
 const python = (file: string, needs: string) => (): readonly string[] => {
@@ -47,7 +53,10 @@ const python = (file: string, needs: string) => (): readonly string[] => {
   return [interpreter, join(HERE, "python", file)];
 };
 
-/** These programs check answers, not speed. Without what makes them fast or easy to debug, the first build takes a third less. */
+/**
+ * These programs check responses, not speed. Without optimizations and debug information, the first build takes a third
+ * less.
+ */
 const SPARING = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"];
 
 /** Builds a program of the folder `go`. Gives the binary. */
@@ -185,7 +194,8 @@ export function expectedFile({ name }: Program): string {
 }
 
 /**
- * What the program prints on a fresh member of that binary. It must end well. `asRoot`: users are on, and the program logs in as `root`.
+ * Returns the program's output on a fresh member of that binary. It must exit successfully. With `asRoot`,
+ * authentication is enabled and the program runs as `root`.
  */
 export async function transcript(program: Program, binary: string, asRoot = false): Promise<string> {
   const [command = "", ...args] = program.prepare();
@@ -216,7 +226,7 @@ export async function transcript(program: Program, binary: string, asRoot = fals
   return ended === 0 ? output : `${output}ENDED WITH ${ended}\n${errors}`;
 }
 
-/** From now on everybody has to log in. There is one user, `root`, whose password is its name. */
+/** Enables authentication with one user, `root`, whose password is its name. */
 export async function switchOn(cluster: EtcdCluster): Promise<void> {
   const users = new EtcdUsers(`http://${cluster.endpoints[0]}`);
   await users.add("root", "root");

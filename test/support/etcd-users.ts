@@ -8,7 +8,7 @@ export class EtcdUsers {
   readonly #url: string;
   readonly #pem: Readonly<Record<string, Buffer>>;
   #token = "";
-  /** Of `root`, once everybody has to log in. */
+  /** The password of `root`, once authentication is enabled. */
   #password: string | undefined;
 
   /** `url` begins with `http://` or `https://`. */
@@ -28,7 +28,7 @@ export class EtcdUsers {
 
   /** Lets the role read and write the keys from `key` up to `end`. */
   async grant(role: string, key: string, end: string): Promise<void> {
-    // The former token may have ended.
+    // The previous token may have expired.
     if (this.#password !== undefined) await this.logIn(this.#password);
     const base64 = (text: string): string => Buffer.from(text).toString("base64");
     await this.#post("auth/role/grant", {
@@ -37,7 +37,7 @@ export class EtcdUsers {
     });
   }
 
-  /** From now on everybody has to log in. So does this object, as `root`. */
+  /** Enables authentication, and authenticates this object as `root`. */
   async enable(password: string): Promise<void> {
     await this.#post("auth/enable", {});
     this.#password = password;
@@ -49,7 +49,7 @@ export class EtcdUsers {
     this.#token = (await this.#post("auth/authenticate", { name: "root", password })).token ?? "";
   }
 
-  /** Whether etcd still knows the token of the last login. Asking makes it last longer. */
+  /** Whether the last token is still valid. The request extends its lifetime. */
   async isLoggedIn(): Promise<boolean> {
     return this.#post("auth/user/list", {}).then(
       () => true,

@@ -1,6 +1,6 @@
 /**
- * Opens members in every way that must fail, closes some that are busy, and says what each leaves behind. Run as a process of its own, which has to end by
- * itself: prints one JSON line for each way.
+ * Runs every failing `Node.open`, closes some busy members, and reports what each case leaks as one JSON line. Runs as
+ * a separate process, which must exit by itself.
  */
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type Server } from "node:net";
@@ -23,7 +23,7 @@ function listen(server: Server): Promise<number> {
   });
 }
 
-/** A directory in which a member has lived. */
+/** A directory that a member has used. */
 async function lived(name: string): Promise<string> {
   const dir = join(root, name);
   const node = await Node.open({ dir });
@@ -83,7 +83,7 @@ const WAYS: Readonly<Record<string, () => Promise<NodeOptions>>> = {
   }),
 };
 
-// Node makes a stream of it when somebody first writes there, and keeps that: a member that logs a warning does not leave it behind.
+// Node.js creates the stderr stream on first use and keeps it. That must not count as a leak.
 process.stderr.write("");
 
 const counted = (): Map<string, number> => {
@@ -92,7 +92,7 @@ const counted = (): Map<string, number> => {
   return counts;
 };
 
-/** What is there more than before, once what is on its way out had its time. */
+/** The resources added since `before`, after closing ones have had time to go. */
 async function leftSince(before: ReadonlyMap<string, number>): Promise<readonly string[]> {
   for (let turns = 0; ; turns++) {
     const left = [...counted()].filter(([kind, count]) => count > (before.get(kind) ?? 0)).map(([kind]) => kind);
@@ -102,7 +102,7 @@ async function leftSince(before: ReadonlyMap<string, number>): Promise<readonly 
   }
 }
 
-/** Ends of members that were opened well. */
+/** Ways to close a member that opened successfully. */
 const ENDS: Readonly<Record<string, (node: Node) => Promise<void>>> = {
   "closed at once": async (node) => node.close(),
   "closed twice at a time": async (node) => {
@@ -133,7 +133,7 @@ for (const [way, optionsOf] of Object.entries(WAYS)) {
     error = thrown;
   }
   const left = await leftSince(before);
-  // A lock would be in the way of whoever mends the cause.
+  // A leaked lock would block the next open, after the cause is fixed.
   const { dir } = options;
   let again = "opens";
   if (dir !== undefined && StoreError.is(error, "ADDRESS_IN_USE") && options.peers === undefined) {

@@ -1,4 +1,4 @@
-/** A client by @grpc/grpc-js and protobufjs, which knows nothing of quorate. */
+/** An independent gRPC client, built on @grpc/grpc-js and protobufjs. */
 import { type CallOptions, Client, credentials, Metadata, type ServiceError } from "@grpc/grpc-js";
 import { oracle } from "./etcd-proto.ts";
 
@@ -18,7 +18,7 @@ export class GrpcClient implements Disposable {
     this.#client = new Client(address, credentials.createInsecure(), options);
   }
 
-  /** `names`: of the two messages. Rejects with grpc-js's `ServiceError`. */
+  /** `names` are the request and response message names. Rejects with grpc-js's `ServiceError`. */
   call(path: string, names: readonly [string, string], request: Json = {}, options: CallOptions = {}): Promise<Json> {
     const [asked, answered] = names.map(oracle) as [ReturnType<typeof oracle>, ReturnType<typeof oracle>];
     return new Promise((resolve, reject) => {
@@ -34,7 +34,7 @@ export class GrpcClient implements Disposable {
     for (const [name, value] of Object.entries(headers)) metadata.set(name, value);
     const write = (value: Json): Buffer => Buffer.from(asked.encode(value));
     const call = this.#client.makeBidiStreamRequest<Json, Json>(path, write, answered.decode, metadata);
-    // Told to whoever reads; else a cancelled stream would be an uncaught error.
+    // The reader gets the error. Without this listener, a cancelled stream would be an uncaught error.
     call.on("error", () => {});
     return {
       write: (request) => void call.write(request),

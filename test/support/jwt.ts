@@ -5,7 +5,7 @@ import { temporaryDir } from "./directory.ts";
 
 export const SECRET = "a secret of at least thirty-two bytes";
 
-/** A JSON Web Token as another program would sign it. */
+/** A JSON Web Token as an external issuer would sign it. */
 export function signed(claims: object, key: string = SECRET): string {
   const encoded = (value: object): string => Buffer.from(JSON.stringify(value)).toString("base64url");
   const content = `${encoded({ alg: "HS256" })}.${encoded(claims)}`;

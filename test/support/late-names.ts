@@ -1,13 +1,13 @@
 /**
- * Two members and a client use host names. The first name server is silent, so the system asks the second one only after
- * a while. Prints what the client reads.
+ * Two members and a client use host names. The first DNS server is silent, so the resolver tries the second only after
+ * a timeout. Prints what the client reads.
  */
 import { createSocket } from "node:dgram";
 import { connect, Node } from "../../src/index.ts";
 
 const [silent, answers] = process.argv.slice(2);
 const A = 1;
-/** Of type A, for the name in the question: 127.0.0.1, for a second. */
+/** An A record for the queried name: 127.0.0.1, with a TTL of one second. */
 const RECORD = Buffer.from("c00c000100010000000100047f000001", "hex");
 
 const servers = [silent, answers].map((address) => {

@@ -1,4 +1,6 @@
-/** Where recipes run in tests: a member in memory, and a simulated cluster whose clients can be stopped. */
+/**
+ * Fixtures for the concurrency primitives: an in-memory member, and a simulated cluster whose clients can be paused.
+ */
 import { onTestFinished, vi } from "vitest";
 import type { StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
@@ -15,13 +17,13 @@ export { failure };
 export interface Member {
   readonly node: Node;
   readonly client: Client;
-  /** What the client has asked so far. */
+  /** The client's requests so far. */
   readonly asked: () => readonly Request[];
 }
 
 export async function member(): Promise<Member> {
   const node = await openNode();
-  // What arrives at the member, but for what a client says of itself.
+  // Records the requests that reach the member, except client registrations.
   const spy = vi.spyOn(Server.prototype, "dispatch");
   onTestFinished(() => spy.mockRestore());
   const asked = () => spy.mock.calls.map(([request]) => request).filter(({ kind }) => kind !== "register");

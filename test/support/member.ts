@@ -5,7 +5,7 @@ import { nodeWorld } from "../../src/platform/node/world.ts";
 import { Server } from "../../src/server/server.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 
-/** A disk that promises what it has not done: what the durability test must find out. */
+/** A disk that skips fsync. The durability test must detect it. */
 function withoutSync(disk: Disk): Disk {
   const open = disk.openDatabase.bind(disk);
   disk.openDatabase = async (path, options) => {

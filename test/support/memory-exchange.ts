@@ -127,7 +127,7 @@ export class MemoryCall {
   onHead: (status: number, headers: Headers) => void = () => {};
   onData: (bytes: Uint8Array) => void = () => {};
   onEnd: (trailers: Headers) => void = () => {};
-  /** The answer was cut off, or the connection was lost. */
+  /** The response was truncated, or the connection was lost. */
   onAbort: (reason: string) => void = () => {};
 
   constructor(connection: Connection) {
@@ -143,7 +143,7 @@ export class MemoryCall {
     this.#connection.send(frame(KIND.data, bytes));
   }
 
-  /** Ends the request. The answer may still be under way. */
+  /** Ends the request. The response may still be in flight. */
   end(): void {
     this.#connection.send(frame(KIND.end, EMPTY));
   }

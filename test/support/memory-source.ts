@@ -1,4 +1,4 @@
-/** A store over records in memory, for watches to read, and beside it everything that ever changed, in one plain list. */
+/** An in-memory store for watch tests, with a plain list of all changes as the reference. */
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { type LeaseId, NO_LEASE, revision } from "../../src/base/ids.ts";
 import { Compactor } from "../../src/kv/compaction.ts";
@@ -45,7 +45,7 @@ class MemoryRecords implements RecordStore {
     this.all.set(`${kv.modRevision}.${sub}`, { main: kv.modRevision, sub, kv });
     return this.#keep(kv);
   }
-  /** The history keeps bytes; what they stand for is looked up by the very object. */
+  /** The history stores bytes. Their key-value is looked up by object identity. */
   changeOf(_main: number, record: Uint8Array): KeyValue {
     return this.#kept.get(record)!;
   }
@@ -132,7 +132,7 @@ export class MemorySource implements WatchSource {
   write(...writes: readonly Write[]): void {
     const { store, told } = this;
     const live = this.#live;
-    /** What a key that this revision changed was before it. */
+    /** The value that each changed key had before this revision. */
     const before = new Map<string, string | undefined>();
     const note = (key: string): string | undefined => {
       if (!before.has(key)) before.set(key, live.get(key));
@@ -160,7 +160,7 @@ export class MemorySource implements WatchSource {
     store.endWrite();
   }
 
-  /** What a watcher of this range is to be told from `start` on. */
+  /** The events that a watcher of this range must receive from `start` on. */
   expected(start: number, key: string, end: string | undefined): Told[] {
     return this.told.filter((one) => one.revision >= start && isIn(one.key, key, end));
   }

@@ -1,11 +1,11 @@
-/** Plants one bug in the sources of the project. */
+/** Applies one mutant to the sources of the project. */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
 export interface Edit {
   /** A function, or a member of a class: "maybeCommit", "Driver.#persist". */
   readonly in: string;
-  /** Stands exactly once in the functions of that name. Any white space matches any other. */
+  /** Must occur exactly once in the functions of that name. Any white space matches any other. */
   readonly find: string;
   readonly replace: string;
 }
@@ -24,7 +24,7 @@ export function readSources(root: string): Sources {
   return new Map(files.map((file) => [file, readFileSync(join(root, file), "utf8")]));
 }
 
-/** The files that the bug changes. Throws if a row no longer fits the sources. */
+/** Returns the files that the mutant changes. Throws if an edit no longer matches the sources. */
 export function plant(mutant: Mutation, sources: Sources): Sources {
   const changed = new Map<string, string>();
   for (const edit of mutant.edits) {
@@ -50,7 +50,7 @@ interface Place {
   readonly end: number;
 }
 
-/** Where the edit's text stands in the functions of its name. How it is broken into lines does not matter. */
+/** Finds the edit's text in the functions of its name, ignoring line breaks. */
 function placesOf(edit: Edit, source: string): readonly Place[] {
   const [name = "", member] = edit.in.split(".");
   if (!source.includes(name)) return [];

@@ -1,8 +1,7 @@
 /**
- * A thread or a process that does with directories what it is told: `{ open }` as often as `times` says, all at once; `{ restore, file }`;
- * `{ put }` writes so many large values; `{ cwd }` changes its working directory; `{ copy, to }` copies
- * a directory. It answers with a list of codes, "done" for success, and
- * keeps what it opened until `{ close: true }`.
+ * A thread or process that executes commands on data directories: `{ open }`, `times` times concurrently; `{ restore,
+ * file }`; `{ put }` writes that many large values; `{ cwd }` changes its working directory; `{ copy, to }` copies a
+ * directory. It responds with a list of codes, "done" for success, and keeps its members open until `{ close: true }`.
  */
 import { cpSync } from "node:fs";
 import { parentPort } from "node:worker_threads";

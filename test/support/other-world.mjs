@@ -1,6 +1,7 @@
 /**
- * Runs the built package in a world of its own, as test runners do: `Error` and, with the argument "bytes", `Uint8Array` are other classes there than
- * Node's. Prints what a program hears in that world, and what the same calls say outside. Needs `--experimental-vm-modules`.
+ * Runs the built package in a separate `vm` context, as test runners do. There `Error` and, with the argument "bytes",
+ * `Uint8Array` are not Node's classes. Prints the results of the same calls inside and outside the context. Needs
+ * `--experimental-vm-modules`.
  */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { isBuiltin } from "node:module";
@@ -21,7 +22,7 @@ Object.assign(world, { global: world }, process.argv[2] === "bytes" ? {} : { Arr
 
 const modules = new Map();
 
-/** Files are loaded into the world; libraries and Node's own modules are those of outside. */
+/** Files are loaded into the context. Libraries and Node's own modules come from outside. */
 async function load(specifier, from) {
   const isFile = specifier.startsWith(".") || specifier.startsWith("/");
   const identifier = isFile ? resolve(dirname(from), specifier) : specifier;
@@ -77,7 +78,7 @@ for (const [way, call] of Object.entries(WAYS)) {
     codes.push(
       await call(from).then(
         () => "done",
-        // The other copy's check: a program may have errors of both.
+        // Use the other copy's check, because an application may see errors from both.
         (error) => (outside.StoreError.is(error) ? error.code : `${error}`),
       ),
     );

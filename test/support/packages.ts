@@ -1,4 +1,4 @@
-/** Folders outside the project, as its users have them. */
+/** Project directories outside the repository, as users have them. */
 import { execFile } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -12,7 +12,7 @@ const execute = promisify(execFile);
 
 /** Standard output. Rejects with everything that was printed when the command fails. */
 export async function run(cwd: string, command: string, ...args: readonly string[]): Promise<string> {
-  // This test is itself run by npm: what npm tells its children is not for a user's npm.
+  // npm runs this test, so remove the variables that it sets for its children.
   const env = Object.entries(process.env).filter(
     ([name]) => !/^(npm_(lifecycle|package|command|execpath)|VITEST)/.test(name),
   );
@@ -20,8 +20,8 @@ export async function run(cwd: string, command: string, ...args: readonly string
 }
 
 /**
- * What `git clone` would give, with changes that are not committed yet: no `node_modules`, no `dist`. Only the files from which the container
- * image is built too, so none that the build needs can be missing there.
+ * A fresh clone with uncommitted changes, without `node_modules` and `dist`. It has only the files of the container
+ * image's build context, which proves that those are enough.
  */
 export async function freshClone(to: string): Promise<void> {
   const ignored = readFileSync(join(ROOT, "deploy/Dockerfile.dockerignore"), "utf8");
@@ -69,7 +69,7 @@ interface Packed {
   readonly files: readonly { readonly path: string }[];
 }
 
-/** Installs the packed file in an empty folder. Gives the files in it. */
+/** Installs the tarball in an empty directory. Returns the files in it. */
 export async function installPacked(dir: string): Promise<readonly string[]> {
   const output = await run(ROOT, "npm", "pack", "--ignore-scripts", "--json", "--pack-destination", dir);
   const [packed] = JSON.parse(output) as [Packed];

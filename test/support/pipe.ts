@@ -1,4 +1,4 @@
-/** One address in front of others, as a TCP proxy or a Kubernetes service is: each connection goes on to a port that is chosen for it. */
+/** A TCP proxy, like a load balancer or a Kubernetes service. It chooses a target port for each connection. */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { onTestFinished } from "vitest";
 
@@ -38,7 +38,7 @@ export class Pipe {
     return pipe;
   }
 
-  /** Nothing comes through from now on. */
+  /** Closes all connections and forwards nothing from now on. */
   cut(): void {
     this.#isCut = true;
     for (const socket of this.#sockets) socket.destroy();

@@ -1,4 +1,4 @@
-/** Memory and processor time of processes. Linux alone tells. */
+/** Memory and CPU time of processes. Linux only. */
 import { readdirSync, readFileSync } from "node:fs";
 
 /** Linux counts in hundredths. */
@@ -17,7 +17,7 @@ export function writtenBytes(pid: number): number {
 /** User and system time so far. */
 export const cpuSeconds = (pid: number): number => userAndSystem(pid, 11);
 
-/** The same for the processes that this one has started, and that have ended. */
+/** The same for this process's children that have exited. */
 export const childrenSeconds = (): number => userAndSystem(process.pid, 13);
 
 function userAndSystem(pid: number, field: number): number {
@@ -31,7 +31,7 @@ export function threadsSeconds(pid: number): number {
   return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + mainThreadSeconds(Number(thread)), 0);
 }
 
-/** Processor time of the main thread. Finer than `cpuSeconds`, but up to a few milliseconds late while the thread runs. */
+/** CPU time of the main thread. Finer than `cpuSeconds`, but up to a few milliseconds late while the thread runs. */
 function mainThreadSeconds(pid: number): number {
   return Number(readFileSync(`/proc/${pid}/schedstat`, "utf8").split(" ")[0]) / 1e9;
 }

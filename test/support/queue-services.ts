@@ -1,4 +1,4 @@
-/** etcd's lock and election services as their callers have them: one request each, which a member carries out. */
+/** Helpers for etcd's lock and election services. Each call is one request that a member executes. */
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { LeaseId } from "../../src/base/ids.ts";
 import { type RequestOptions, StoredKeyValue } from "../../src/client/kv.ts";
@@ -11,7 +11,7 @@ type Waiting = RequestOptions & { readonly lease?: LeaseId | undefined };
 
 /** `client` may be a namespace. */
 export function services(client: ClientView) {
-  /** For as long as a timer holds: a turn may come late. */
+  /** The longest timeout that a timer supports, because the wait for a lock may be long. */
   const patient = ({ signal, timeoutMs = 2_000_000_000 }: Waiting): RequestOptions => ({ signal, timeoutMs });
   return {
     async lock(name: Name, options: Waiting = {}) {

@@ -1,11 +1,12 @@
-/** The etcd that tests of quorate's own client run on: one of the releases that it works with. */
+/** Finds a supported etcd release for the tests of quorate's client. */
 import { spawnSync } from "node:child_process";
 import { delimiter, join } from "node:path";
 import { buildEtcd, Unreachable } from "./etcd-programs.ts";
 
 /**
- * `ETCD_BIN`, or the first in PATH that is 3.5 or newer. With `QUORATE_BUILD_ETCD=1` it is etcd 3.7.4, which Go builds: on two cores that
- * takes minutes the first time. Without Go's registry it is that one after all. `undefined` if there is none.
+ * `ETCD_BIN`, or the first etcd in PATH that is 3.5 or newer. With `QUORATE_BUILD_ETCD=1`, Go builds etcd 3.7.4, which
+ * takes minutes the first time on two cores. Without Go's registry it falls back to the former. `undefined` if there is
+ * none.
  */
 export function realEtcd(): string | undefined {
   const { ETCD_BIN: given, PATH = "", QUORATE_BUILD_ETCD: build } = process.env;

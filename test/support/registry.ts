@@ -9,7 +9,10 @@ const CACHE = join(ROOT, "node_modules/.cache/quorate-packages");
 
 const installs = new Map<string, Promise<string | undefined>>();
 
-/** The folder in whose `node_modules` the packages are, such as `webpack@5.1.0`. `undefined`: the registry does not answer, or has none for this machine. */
+/**
+ * Installs packages such as `webpack@5.1.0`, and returns the directory with their `node_modules`. `undefined` if the
+ * registry is unreachable, or has none for this machine.
+ */
 export function installed(...packages: readonly string[]): Promise<string | undefined> {
   const dir = join(CACHE, packages.join("+").replaceAll("/", "-"));
   const known = installs.get(dir) ?? install(dir, packages);
@@ -19,7 +22,7 @@ export function installed(...packages: readonly string[]): Promise<string | unde
 
 async function install(dir: string, packages: readonly string[]): Promise<string | undefined> {
   if (existsSync(dir)) return dir;
-  // Several tests may install the same ones now: each finds a whole folder.
+  // Several tests may install the same packages at once, so the directory appears atomically.
   const own = `${dir}-${process.pid}`;
   mkdirSync(own, { recursive: true });
   writeFileSync(join(own, "package.json"), "{}");

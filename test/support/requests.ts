@@ -1,4 +1,4 @@
-/** Random requests and programs of them, for property tests. Few keys and small revisions, so that things meet. */
+/** Random requests and request sequences for property tests. Few keys and small revisions make them collide. */
 import fc from "fast-check";
 import { leaseId } from "../../src/base/ids.ts";
 import type {
@@ -18,7 +18,7 @@ const key = fc.oneof(
 const rangeEnd = fc.constantFrom("", "\0", "a\0", "b", "c", "d", "\xff").map(bytes);
 const value = fc.constantFrom("", "", "1", "2", "\0\xff", "a longer value");
 const revision = fc.integer({ min: -2, max: 14 });
-/** Most requests leave most options out. (`fc.option` reads otherwise than it counts: with `freq: 1` nothing is ever given.) */
+/** Most requests omit most options. (`fc.option` is misleading: with `freq: 1` it never gives a value.) */
 const oneIn =
   (count: number) =>
   <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T | undefined> =>

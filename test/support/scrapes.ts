@@ -1,6 +1,6 @@
 /**
- * Members in the simulator, where an hour takes a moment, and what Prometheus would read of them. `promtool` evaluates rules on that. Tests
- * that need it are skipped by name where it is missing (Debian package prometheus).
+ * Simulates members on virtual time and collects their Prometheus scrapes, on which `promtool` evaluates rules. Tests
+ * that need it are skipped if it is missing (Debian package prometheus).
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -38,23 +38,23 @@ export function accepts(...args: readonly string[]): void {
   expect(`${ran.stdout}${ran.stderr}`).toContain("SUCCESS");
 }
 
-/** What Prometheus has read, as series for `promtool`. */
+/** The scrapes, as series for `promtool`. */
 export class Scrapes {
-  /** What `quorate doctor` would have found at any time. */
+  /** The health issues that `quorate doctor` would have found at any time. */
   readonly found = new Set<string>();
   readonly #series = new Map<string, string[]>();
   readonly #files: readonly string[];
-  /** What names the figures that are kept. The others would only take time. */
+  /** Only the metrics named in this text are kept. The others would only take time. */
   readonly #users: string;
   #rounds = 0;
 
-  /** `files`: of rules. `users`: what else reads figures. */
+  /** `files` are rule files. `users` is any other text that names metrics. */
   constructor(files: readonly string[] = [RULES], users = "") {
     this.#files = files;
     this.#users = files.map((file) => readFileSync(file, "utf8")).join("") + users;
   }
 
-  /** The page of each member that Prometheus knows, or `undefined` if it does not answer. */
+  /** Adds the scrape of each target, or `undefined` if it does not respond. */
   add(pages: ReadonlyMap<string, string | undefined>): void {
     for (const [instance, page] of pages) {
       this.#put(`up{job="quorate",instance="${instance}"}`, page === undefined ? "0" : "1");
@@ -127,9 +127,9 @@ export interface Scenario {
   readonly minutes?: number;
   readonly world?: Omit<WorldOptions, "seed">;
   readonly server?: Partial<ServerOptions>;
-  /** Days until the certificates end. */
+  /** Days until the certificates expire. */
   readonly certificateDays?: number;
-  /** What the system says of each process. */
+  /** The process metrics of each member. */
   readonly process?: Partial<ProcessStats>;
   readonly log?: Logger;
   /** How fast members apply entries. Default: applying takes no virtual time. */
@@ -140,7 +140,7 @@ export interface Scenario {
   readonly load?: (cluster: Cluster, second: number) => void;
 }
 
-/** The event loop and the disk are those of the test, so each scenario says what they are. */
+/** Fake process metrics, because the real event loop and disk are those of the test. */
 class PlantedMetrics extends NodeMetrics {
   readonly #planted: Partial<ProcessStats>;
 
@@ -189,7 +189,7 @@ export class Cluster {
     return [...this.servers].find(([, server]) => server.status().role === "leader")?.[0] ?? "";
   }
 
-  /** Through n1, which no scenario kills. What comes of it is for the metrics to tell. */
+  /** Sends a request through n1, which no scenario kills. Only the metrics show its outcome. */
   ask(request: Request, timeoutMs = 5_000): void {
     this.servers
       .get("n1")
@@ -197,7 +197,7 @@ export class Cluster {
       .catch(() => {});
   }
 
-  /** As a client of etcd does. */
+  /** Sends a request as an etcd client does. */
   askAsEtcd(path: string, body: object): void {
     requestIn(this.world, "client", "ws://n1:7400", { method: "POST", path: `/v3/${path}`, headers: {} }).then(
       (call) => {
@@ -208,7 +208,7 @@ export class Cluster {
     );
   }
 
-  /** As a leader does that is stopped. */
+  /** Transfers leadership, as a leader does at shutdown. */
   moveLeader(): void {
     const { leader } = this;
     const [, next] = [...this.servers].find(([name]) => name !== leader)!;
@@ -225,7 +225,7 @@ export class Cluster {
     this.servers.delete(name);
   }
 
-  /** As a member sees it. No scenario kills n1. */
+  /** The health issues as a member sees them. No scenario kills n1. */
   async findings(name: string = "n1"): Promise<readonly HealthIssue[]> {
     const asked = this.servers.get(name)!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
     return asked.then(({ result }) => checkHealth(decodeMemberStats(result as StatsResult)));

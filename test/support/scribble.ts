@@ -1,8 +1,8 @@
-/** What a careless program does to objects that it gave away or was given: nothing of them may be anybody else's. */
+/** Mutates arguments and results as a careless application would, to prove that they are not shared. */
 
 /**
- * Changes everything in a value that can be changed: bytes are overwritten, and sent away where their buffer is theirs alone;
- * lists are turned round and grow; fields change their meaning. Prototypes stay.
+ * Mutates everything mutable in a value: overwrites bytes, transfers unshared buffers, reverses and extends lists, and
+ * changes fields. Prototypes stay.
  */
 export function scribble(value: unknown): void {
   scribbleOver(value, new Set());
@@ -27,7 +27,7 @@ function scribbleOver(value: unknown, seen: Set<unknown>): void {
   if (Array.isArray(value)) value.reverse().push(value[0]);
 }
 
-/** Of the same type, so that whoever still reads it goes on with the wrong thing instead of failing at once. */
+/** A different value of the same type, so that a reader continues with wrong data instead of failing at once. */
 function another(value: unknown): unknown {
   switch (typeof value) {
     case "number":

@@ -5,7 +5,7 @@ import { Node } from "../../src/index.ts";
 import { SEGMENT_BYTES } from "../../src/storage/wal-segments.ts";
 
 const VALUE_BYTES = 1 << 20;
-/** Only ends a hang. */
+/** Only catches hangs. */
 const WRITES_MAX = (10 * SEGMENT_BYTES) / VALUE_BYTES;
 
 /** Overwrites a large value in a new store until its first WAL segment is removed. Then reads the value after a restart. */

@@ -1,4 +1,6 @@
-/** A member's `Service` for the test of a door. It takes every call and answers none, but for what the test gives. */
+/**
+ * A stub `Service` for listener tests. It accepts every call and never responds, except where the test overrides it.
+ */
 import { clusterId, memberId } from "../../src/base/ids.ts";
 import type { Clock } from "../../src/platform/clock.ts";
 import { silent } from "../../src/platform/log.ts";
@@ -6,7 +8,7 @@ import type { Service } from "../../src/server/service.ts";
 
 export const STAMP = { clusterId: clusterId(0xc1n), memberId: memberId(0xa1n) };
 
-/** A message of a watch that has no news. */
+/** An empty watch response. */
 export const NO_NEWS = {
   ...{ watchId: 0, created: false, canceled: false, compactRevision: 0 },
   ...{ cancelReason: "", fragment: false, events: [] },

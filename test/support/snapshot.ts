@@ -1,4 +1,4 @@
-/** Snapshot files of a member whose machine was given some commands, without a server around it. */
+/** Snapshot files of a state machine that has applied some commands, without a server. */
 import { createHmac } from "node:crypto";
 import { sha256 } from "@noble/hashes/sha2.js";
 import { MemoryDisk } from "../../src/platform/memory-disk.ts";

@@ -1,4 +1,6 @@
-/** A machine over records in memory, asked as the router asks it, reloaded as a restart does. */
+/**
+ * A state machine over in-memory records. It handles requests as the dispatcher does, and reloads as a restart does.
+ */
 
 import { crc32 } from "node:zlib";
 import { StoreError } from "../../src/base/errors.ts";
@@ -30,7 +32,7 @@ import { HEADROOM, type StateStore } from "../../src/state-machine/state-store.t
 import { revisionKey } from "../../src/storage/revision-list.ts";
 import { withHeadroom } from "../../src/storage/state-record.ts";
 
-/** Keeps what it is given, as its contract says; hands out copies. */
+/** Retains its input, as its contract says, and returns copies. */
 export class MemoryState implements StateStore {
   readonly records: Map<string, Uint8Array>;
 
@@ -83,10 +85,10 @@ const nameOf = (key: Uint8Array): string => Buffer.from(key).toString("latin1");
 
 let opened = 0;
 
-/** Opens the machine that the records describe, as after a restart. */
+/** Opens the state machine from the records, as after a restart. */
 export function openMachine(state: MemoryState, applied = 0, historyBytes?: number): StateMachine {
   const at = { index: logIndex(applied), term: term(applied === 0 ? 0 : 1) };
-  // Another seed for each: where keys lie must not show anywhere.
+  // A different hash seed each time, because no result may depend on it.
   const loader = new StateMachineLoader(new Uint8Array(8).fill(++opened));
   const names = [...state.records.keys()].sort((a, b) =>
     Buffer.compare(Buffer.from(a, "latin1"), Buffer.from(b, "latin1")),
@@ -123,7 +125,7 @@ export function finishRead<R>(read: SlicedRead<R>, slice: Slice = 1_000): R {
 /** A request without exactly-once. */
 export const PLAIN: OperationId = { clientId: 0, sequence: 0, lowestUnacknowledged: 0 };
 
-/** One member's machine. */
+/** One member's state machine. */
 export class Member {
   state: MemoryState;
   machine: StateMachine;
@@ -151,7 +153,7 @@ export class Member {
     }
   }
 
-  /** Checks and answers a request as the router does; refusals are thrown. */
+  /** Validates and handles a request as the dispatcher does. Throws rejections. */
   ask(request: Request, slice: Slice = 1_000): Result {
     switch (request.kind) {
       case "range":
@@ -229,7 +231,7 @@ function showKv({ key, createRevision, modRevision, version, value, lease }: Key
   };
 }
 
-/** A result in the form of the model's answers. */
+/** A result in the form of the model's responses. */
 export function show(result: Result): object {
   switch (result.kind) {
     case "range":
@@ -245,7 +247,7 @@ export function show(result: Result): object {
   }
 }
 
-/** The answer, or the code of the refusal. Anything but a named refusal passes through. */
+/** The response, or the error code of the rejection. Other errors are rethrown. */
 export function answer(ask: () => Result): object {
   try {
     return show(ask());

@@ -1,7 +1,7 @@
 /**
- * A member as storage sees it: entries go into the log, are applied to the state, which is flushed now and then, behind
- * which the log is released. What an entry does to the state follows from its index alone, so that a restart can be
- * held against what should be there.
+ * A member as storage sees it: entries are appended to the log and applied to the state. The state is flushed now and
+ * then, and the log is compacted behind it. An entry's effect depends only on its index, so a restart can be checked
+ * against the expected state.
  */
 import { expect } from "vitest";
 import { encodeUtf8, equalBytes, get32, toHex } from "../../src/base/bytes.ts";
@@ -58,12 +58,12 @@ export function recordsAfter(last: number): Records {
 
 export const create = (disk: Disk): Promise<void> => createDataDir(disk, { identity, conf, seed, checksum });
 
-/** Bytes of a segment that a few records fill, so that the log's life shows in a short test. */
+/** A segment size that a few records fill, so that a short test covers rotation and removal. */
 export const SMALL = 2_000;
 
 export async function open(disk: Disk, segmentBytes: number = SEGMENT_BYTES): Promise<DataDir> {
   const dir = await openDataDir(disk, { checksum, segmentBytes });
-  // As every start does. Damage is found again by `survey`.
+  // As every start does. `survey` detects any corruption again.
   await dir.state.scan(() => {}).catch(() => {});
   return dir;
 }
@@ -78,8 +78,8 @@ export async function run(dir: DataDir, from: number, to: number): Promise<void>
 }
 
 /**
- * What a restart knows: the log's end, and the state once the log is replayed. Every record of the scan is also read
- * one by one, as requests read it. A revision that is missing there is damage, as it is for the store.
+ * The recovered data: the last log index, and the state after replaying the log. Every scanned record is also read
+ * individually, as requests read it. A missing revision counts as corruption, as it does for the store.
  */
 export async function survey(dir: DataDir): Promise<{ readonly last: number; readonly records: Records }> {
   const records: Records = new Map();
@@ -108,7 +108,7 @@ export async function survey(dir: DataDir): Promise<{ readonly last: number; rea
   return { last, records };
 }
 
-/** Opens, and replays what the state has not yet. */
+/** Opens the directory, and replays the entries that the state lacks. */
 export async function resume(disk: Disk, segmentBytes?: number): Promise<DataDir> {
   const dir = await open(disk, segmentBytes);
   for (const one of dir.recovered.entries) if (one.index > dir.state.appliedIndex) applyEntry(dir.state, one);
@@ -134,7 +134,7 @@ export function expectRecords(found: Records, last: number): void {
   expect(differing, `records that are not as entries 1 to ${last} left them`).toEqual([]);
 }
 
-/** The disk as one life of a process sees it: once the process is dead, it begins nothing more. */
+/** The disk as one process run sees it: once the process is dead, it starts no more operations. */
 export function ofOneLife(disk: MemoryDisk): { readonly disk: MemoryDisk; readonly end: () => void } {
   let isOver = false;
   const get = (_: MemoryDisk, name: string | symbol): unknown => {
@@ -145,7 +145,7 @@ export function ofOneLife(disk: MemoryDisk): { readonly disk: MemoryDisk; readon
   return { disk: new Proxy(disk, { get }), end: () => void (isOver = true) };
 }
 
-/** How a process ends. */
+/** How a process dies. */
 interface Death {
   readonly name: string;
   readonly strike: (disk: MemoryDisk) => void;
@@ -173,9 +173,9 @@ export function crashAt(
       if (--left !== 0) return;
       disk.onStep = undefined;
       own.end();
-      // Before the call goes on, and before any of its callers hear of it.
+      // Before the call continues, and before any of its callers is notified.
       strike(disk);
-      // What those who wait for this life would still do must not reach the next.
+      // Pending continuations of this run must not reach the next one.
       setImmediate(() => resolve(true));
     };
     life(own.disk).then(

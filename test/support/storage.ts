@@ -49,12 +49,12 @@ export function revisionKey(main: number, sub = 0): Uint8Array {
   return key;
 }
 
-/** Without the room for the checksum. */
+/** Without the headroom for the checksum. */
 export function payloadIn(record: RevisionRecord | undefined): Uint8Array | undefined {
   return record && bytesOf(record).subarray(RECORD_CRC_BYTES);
 }
 
-/** Adds the room that the backend wants in front. */
+/** Adds the headroom that the backend needs. */
 export function writeRevision(state: Pick<StateBackend, "writeRevision">, main: number, payload: Uint8Array): void {
   state.writeRevision(main, 0, withHeadroom(payload));
 }

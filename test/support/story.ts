@@ -1,7 +1,9 @@
 import { expect, onTestFinished } from "vitest";
 import { type ClusterOptions, SimulatedCluster, SimulatedWorld, type WorldOptions } from "../../src/testing/index.ts";
 
-/** A simulated cluster that a test tells step by step what to do. It ends with the test, and no member may have failed by then. */
+/**
+ * A simulated cluster that a test scripts step by step. It closes with the test, and no member may have failed by then.
+ */
 export class Story {
   readonly world: SimulatedWorld;
   readonly cluster: SimulatedCluster;
@@ -39,7 +41,7 @@ export class Story {
     return this.world.settle(promise);
   }
 
-  /** Parts a member from the others. Clients still reach it. */
+  /** Partitions a member from its peers. Clients still reach it. */
   isolate(name: string): void {
     for (const other of this.cluster.names) {
       if (other === name) continue;

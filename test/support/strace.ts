@@ -1,4 +1,4 @@
-/** Reads a trace of system calls and tells whether an answer left before what it answers for was on stable storage. */
+/** Checks a system call trace for writes that were acknowledged before they were fsynced. */
 
 /** One system call of a trace by `strace -f -y`, at the moment it was entered or left. */
 interface Call {
@@ -38,16 +38,16 @@ function* calls(trace: string): Generator<Call> {
 }
 
 export interface Durability {
-  /** Answers seen. */
+  /** The responses seen. */
   readonly answers: number;
-  /** Answers that left while their record was on stable storage of fewer members than needed. */
+  /** The responses sent before enough members had fsynced their record. */
   readonly early: readonly string[];
 }
 
 /**
- * For puts made one after the other to one key, put i with the value `marker-<i>-` and `prevKv`: the answer to put i
- * carries `marker-<i-1>-`, so it can be told from everything else, and its record carries `marker-<i>-`.
- * `needed`: how many members must have synced the record first.
+ * For sequential puts to one key, where put i has the value `marker-<i>-` and `prevKv`. The response to put i contains
+ * `marker-<i-1>-`, which identifies it, and its record contains `marker-<i>-`. `needed` is how many members must have
+ * fsynced the record first.
  */
 export function checkDurability(trace: string, needed: number): Durability {
   const written = new Map<string, Set<number>>();
@@ -77,7 +77,7 @@ export function checkDurability(trace: string, needed: number): Durability {
         }
       }
     } else if (at === "enter" && /^\d+<(socket|TCP)/.test(text)) {
-      // Sent while a newer one was under way already: the answer to the newer one.
+      // If a newer put was already in flight, this is the response to the newer one.
       for (const marker of markers) {
         const put = marker + 1;
         if (put > newest || answered.has(put)) continue;

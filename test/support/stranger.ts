@@ -1,6 +1,6 @@
 /**
- * A caller that has no business here. It sends a member every request that the protocols know, as it should be and malformed, and shows
- * what comes back. The requests follow from the tables of the protocols, so a new one is found by itself.
+ * An untrusted client for fuzzing. It sends a member every request of every protocol, valid and malformed, and reports
+ * the responses. The requests derive from the protocol tables, so new ones are covered automatically.
  */
 import { Agent, request as askHttp1 } from "node:http";
 import { type ClientHttp2Session, connect as connectHttp2 } from "node:http2";
@@ -31,7 +31,7 @@ const leader = { name: key, key, revision: 2, lease: leaseId(7) };
 
 type Samples = { readonly [K in Request["kind"]]: Omit<Extract<Request, { readonly kind: K }>, "kind"> };
 
-/** Those that ask for more than they must. `sampleOf` makes all others. */
+/** The requests that ask for more than the minimum. `sampleOf` generates all others. */
 const SAMPLES: Partial<Samples> = {
   range: everything,
   children: { prefix: new Uint8Array(), separator: value, startAfter: new Uint8Array() },
@@ -120,7 +120,10 @@ export class Stranger implements Disposable {
     this.#o = options;
   }
 
-  /** Sends each request that `chosen` accepts in every way, and then as often malformed. Returns how many it has sent. */
+  /**
+   * Sends each request that `chosen` accepts over every protocol, and then `malformed` corrupted copies. Returns how
+   * many it has sent.
+   */
   async round(malformed: number, chosen: (kind: string | undefined) => boolean = () => true): Promise<number> {
     let sent = 0;
     const attempt = async (bytes: Uint8Array, ask: (bytes: Uint8Array) => Promise<void>): Promise<void> => {
@@ -189,7 +192,7 @@ export class Stranger implements Disposable {
   }
 }
 
-/** quorate's own protocol, below the client: it sends what no client would. */
+/** quorate's native protocol, below the client, to send what no client would. */
 class Socket {
   readonly #connection: Connection;
   #call = 0;
@@ -222,14 +225,14 @@ class Socket {
     return new Socket(await new WebSocketNetwork().dial(options.url, dialling), options);
   }
 
-  /** Resolves with the answer, or when the member has closed the connection. */
+  /** Resolves on the response, or when the member has closed the connection. */
   ask(what: string, body: Uint8Array): Promise<void> {
     this.#call += 1;
     const frame = new FrameWriter(256);
     if (what === "watch") {
       frame.watch(this.#call, false, 1 << 16);
       frame.response(FROM_CLIENT.watchRequest, this.#call, body);
-      // A malformed one may get no answer.
+      // A malformed request may get no response.
       frame.plain(FROM_CLIENT.ping);
     } else frame.call(this.#call, 2_000, false, undefined, body);
     return new Promise((resolve) => {
@@ -243,7 +246,7 @@ class Socket {
   }
 }
 
-/** With another byte, cut short, with more at its end, or something else altogether. */
+/** Corrupts the bytes: one byte changed, truncated, extended, or replaced entirely. */
 function spoilt(bytes: Uint8Array, { next, bytes: drawn }: Random): Uint8Array {
   const at = Math.floor(next() * bytes.length);
   const how = next();
@@ -252,5 +255,5 @@ function spoilt(bytes: Uint8Array, { next, bytes: drawn }: Random): Uint8Array {
   return how < 0.9 ? concatBytes([bytes, drawn(8)]) : drawn(bytes.length + 1);
 }
 
-/** Node.js refuses to send other characters in a path. */
+/** Node.js rejects other characters in a path. */
 const pathOf = (bytes: Uint8Array): string => `/${encodeURI(Buffer.from(bytes).toString("latin1")).replace(/^\//, "")}`;

@@ -1,4 +1,4 @@
-/** A member listens on an address that means every one of this machine. Prints where clients are told that it is, once one has written there. */
+/** A member listens on a wildcard address. Prints its advertised client URL after a client has written through it. */
 import { connect, Node } from "../../src/index.ts";
 
 const node = await Node.open({ listenClientUrl: process.argv[2]!, insecure: true });

@@ -1,4 +1,4 @@
-/** Three members in this process, as a program would embed them, and whether they hold the same. */
+/** Three embedded members in this process, with a check that their states are equal. */
 import { afterAll, expect, onTestFailed } from "vitest";
 import { type Client, Node, StoreError } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
@@ -12,9 +12,9 @@ export interface State {
 
 export class Trio implements AsyncDisposable {
   readonly nodes: readonly Node[];
-  /** In process, at the member that leads. */
+  /** An in-process client of the leader. */
   readonly leading: Client;
-  /** In process, at one that follows. */
+  /** An in-process client of a follower. */
   readonly following: Client;
 
   private constructor(nodes: readonly Node[], leader: Node) {
@@ -27,7 +27,7 @@ export class Trio implements AsyncDisposable {
     const port = await freeBlock(3);
     const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
     const nodes = await Promise.all(peers.map(({ name }) => Node.open({ name, peers })));
-    // Answered by whoever leads; from then on all know who that is.
+    // Once this put succeeds, the leader is known.
     await nodes[0]!.client().put("first", "1", { timeoutMs: 60_000 });
     let leader: Node | undefined;
     while (leader === undefined) {
@@ -37,7 +37,7 @@ export class Trio implements AsyncDisposable {
     return new Trio(nodes, leader);
   }
 
-  /** Of each member, once all have applied the same entries. Rejects if one has stopped. */
+  /** Each member's state, once all have applied the same entries. Rejects if one has stopped. */
   async states(): Promise<readonly State[]> {
     const clients = this.nodes.map((node) => node.client());
     try {
@@ -59,7 +59,7 @@ export class Trio implements AsyncDisposable {
   }
 }
 
-/** One for all cases, until one fails: the next one begins with members that hold the same. */
+/** All cases share one cluster until one fails. The next case then gets a new one. */
 let shared: Trio | undefined;
 
 export async function trio(): Promise<Trio> {
@@ -78,12 +78,15 @@ export async function expectSame(members: Trio): Promise<void> {
 
 afterAll(() => shared?.[Symbol.asyncDispose]());
 
-/** What a caller asks of the leader and of a follower: taken, or refused by name before anybody took it. */
+/**
+ * Makes the call on the leader and on a follower. It must have the same effect on all members, or be rejected before it
+ * is proposed.
+ */
 export async function expectSameOrRefused(call: (client: Client) => Promise<unknown>): Promise<void> {
   const members = await trio();
   await members.leading.put("odd", "1");
   for (const client of [members.leading, members.following]) {
-    // An operation of a transaction is refused where it is made, before there is a promise.
+    // An invalid txn operation throws synchronously, before there is a promise.
     const error: unknown = await (async () => call(client))().then(
       () => undefined,
       (reason) => reason,

@@ -12,7 +12,7 @@ export async function grant(root: Pick<Client, "request">, name: string, prefix:
   await root.request({ kind: "roleGrantPermission", name, permission });
 }
 
-/** Adds `root` and these users, each with the prefix that it may use, and asks everybody for a login from now on. */
+/** Adds `root` and these users, each with the prefix that it may use, and enables authentication. */
 export async function enableUsers(
   root: Pick<Client, "request">,
   prefixes: Readonly<Record<string, string>> = {},

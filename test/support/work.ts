@@ -1,4 +1,4 @@
-/** Commands that start work of their own, and whether that work still runs. */
+/** Shell commands that start a background process, and checks of whether it still runs. */
 import { readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { onTestFinished } from "vitest";
@@ -17,7 +17,7 @@ export async function workOf(running: Running): Promise<number> {
   return pid;
 }
 
-/** A zombie does not run: it waits for a parent that may never ask, as in a container. */
+/** A zombie does not count as running. In a container, its parent may never reap it. */
 export function isRunning(pid: number): boolean {
   if (!isAlive(pid)) return false;
   try {

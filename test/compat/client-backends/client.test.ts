@@ -1,6 +1,7 @@
 /**
- * What a program may rely on, whichever way its client takes: within the process, over a WebSocket, over gRPC, or to a real etcd. Each
- * test runs on all of them and wants the same. Where etcd differs, the test says how, and docs/reference/etcd-compatibility.md says why.
+ * The client's contract on every backend: in process, WebSocket, gRPC, and a real etcd. Each test runs on all of them
+ * and expects the same result. Where etcd differs, the test says how, and docs/reference/etcd-compatibility.md says
+ * why.
  */
 
 import { once } from "node:events";
@@ -22,7 +23,7 @@ import { stm } from "../../../src/concurrency/stm.ts";
 import { failure } from "../../support/failure.ts";
 import { type Store, WAYS } from "./ways.ts";
 
-/** As many events, each as a text. */
+/** Reads `count` events and formats each as a string. */
 async function told(watch: Watch, count: number): Promise<string[]> {
   const events: string[] = [];
   while (events.length < count) {
@@ -36,7 +37,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
   let store: Store | undefined;
   let client: Client;
   let tests = 0;
-  /** Keys of this test alone. */
+  /** The key prefix of the current test. */
   let at = "";
 
   // With QUORATE_BUILD_ETCD, Go builds an etcd first.
@@ -54,7 +55,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     });
 
   describe("keys", () => {
-    it("are all in a list, though long values follow many short ones", async () => {
+    it("are all listed when large values follow many small ones", async () => {
       const value = new Uint8Array(1_000_000);
       for (let i = 0; i < 130; i++) await client.put(`${at}${1_000 + i}`, i < 100 ? "" : value);
       let bytes = 0;
@@ -63,7 +64,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       await client.delete(at, { prefix: true });
     });
 
-    it("are put, read and deleted, with revisions that count up", async () => {
+    it("are put, read and deleted, with increasing revisions", async () => {
       const first = await client.put(`${at}a`, "1");
       const second = await client.put(`${at}a`, "2", { prevKv: true });
       expect(second.revision).toBe(first.revision + 1);
@@ -101,7 +102,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect((await client.delete(at, { prefix: true })).deleted).toBe(4);
     });
 
-    it("are a tree of folders, of which each level comes page by page", async () => {
+    it("form a tree whose children are listed with pagination", async () => {
       const many = (folder: string, count: number) => Array.from({ length: count }, (_, i) => `${folder}${1_000 + i}`);
       const names = [
         ...["a", "a.", "a/", "a0", "ab/1", "z/1", "z\u{10ffff}/1", ...many("a/", 1_100), ...many("a/b/", 600)],
@@ -131,7 +132,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
             if (!more) break;
             after = at + found.at(-1)![0];
           }
-          // A level has at most 1,000 entries, so this one has two pages.
+          // A page has at most 1,000 entries, so this listing has two pages.
           expect(found).toEqual([...expected]);
         }
       }
@@ -145,7 +146,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(Buffer.compare(kvs[0]!.value, value)).toBe(0);
     });
 
-    it("come by the thousand at once, and in answers of many megabytes", async () => {
+    it("can be written by the thousand concurrently, and read in a response of many megabytes", async () => {
       const value = "x".repeat(10_000);
       await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.put(`${at}${i}`, value)));
       const { kvs, count } = await client.get(at, { prefix: true });
@@ -154,7 +155,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     });
   });
 
-  describe("refusals", () => {
+  describe("rejected requests", () => {
     const cases: readonly (readonly [string, (client: Client, at: string) => Promise<unknown>])[] = [
       ["EMPTY_KEY", (client) => client.put("", "1")],
       ["KEY_NOT_FOUND", (client, at) => client.put(`${at}none`, "", { ignoreValue: true })],
@@ -193,7 +194,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       });
     }
 
-    it("a call has an end, and a closed client says so", async () => {
+    it("a call is cancelled by its signal, or by closing the client", async () => {
       const gone = AbortSignal.abort();
       expect(await failure(client.get(at, { signal: gone }))).toMatchObject({ code: "CANCELLED" });
       await client.close();
@@ -221,7 +222,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(found.revision).toBe(made.revision + 1);
     });
 
-    it("hold others, and compare everything that a key has", async () => {
+    it("can be nested, and compare every attribute of a key", async () => {
       const { id } = await client.lease.grant(60);
       const { revision } = await client.put(`${at}a`, "5", { lease: id });
       const outcome = await client
@@ -259,7 +260,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect((await client.lease.timeToLive(id)).ttl).toBe(-1);
     });
 
-    it("are listed with their time and keys, those that end first before the others", async () => {
+    it("are listed with their TTL and keys, ordered by expiry", async () => {
       const [long, short] = [(await client.lease.grant(900)).id, (await client.lease.grant(600)).id];
       for (const key of ["a", "b"]) await client.put(at + key, "", { lease: short });
       const { leases } = await client.lease.details({ by: "expiry" });
@@ -272,7 +273,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect((await client.lease.details({ limit: 1 })).more).toBe(true);
     });
 
-    it("have the id that was asked for, once", async () => {
+    it("get the requested id, unless it is taken", async () => {
       const id = leaseId(-BigInt(tests) - 77_000n);
       expect((await client.lease.grant(60, { id })).id).toBe(id);
       expect(await failure(client.lease.grant(60, { id }))).toMatchObject({ code: "LEASE_EXISTS" });
@@ -289,7 +290,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
   });
 
   describe("watches", () => {
-    it("tell of each change from where they begin, and of none before", async () => {
+    it("report each change from their start revision, and none before", async () => {
       await client.put(`${at}a`, "0");
       const watch = client.watch(at, { prefix: true, prevKv: true });
       const { revision } = await watch.opened();
@@ -351,7 +352,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(value?.events).toEqual([]);
       expect(value?.revision).toBeGreaterThanOrEqual(revision);
       await watch.close();
-      // It has missed nothing where nothing has happened yet.
+      // A watch that starts at a future revision has missed nothing.
       for (const startRevision of [revision + 1, revision + 1_000]) {
         const later = client.watch(`${at}a`, { startRevision });
         later.requestProgress();
@@ -360,7 +361,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       }
     });
 
-    it("hold up nobody while they are not read", async () => {
+    it("block nothing else while they are not read", async () => {
       const slow = client.watch(at, { prefix: true });
       await slow.opened();
       const value = "x".repeat(100_000);
@@ -372,7 +373,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect((await told(slow, 61)).length).toBe(61);
     });
 
-    it("end by name where history is compacted", async () => {
+    it("fail with a specific error if the revision is compacted", async () => {
       const { revision } = await client.put(`${at}a`, "1");
       const last = await client.put(`${at}a`, "2");
       await client.compact(last.revision, { physical: true });
@@ -381,7 +382,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(await failure(client.get(`${at}a`, { revision }))).toMatchObject({ code: "COMPACTED" });
     });
 
-    it("tell of a lease's end", async () => {
+    it("report the expiry of a lease", async () => {
       const { id } = await client.lease.grant(1);
       await client.put(`${at}a`, "1", { lease: id });
       const watch = client.watch(`${at}a`);
@@ -392,10 +393,10 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     });
   });
 
-  describe("recipes", () => {
+  describe("concurrency primitives", () => {
     const session = (ttl = 30) => Session.open(client, { ttl });
 
-    it("a lock has one holder at a time, with rising tokens", async () => {
+    it("a lock has one holder at a time, with increasing fencing tokens", async () => {
       const tokens: number[] = [];
       let inside = 0;
       await Promise.all(
@@ -419,7 +420,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect((await client.get(`${at}effect`)).kvs[0]?.version).toBe(5);
     });
 
-    it("an election passes on, and its observers know", async () => {
+    it("leadership passes to the next candidate, and observers are notified", async () => {
       const [one, two] = [await session(), await session()];
       const [first, second] = [new Election(one, `${at}boss`), new Election(two, `${at}boss`)];
       const leaders = observeElection(client, `${at}boss`)[Symbol.asyncIterator]();
@@ -467,7 +468,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(new Set((await client.get(at, { prefix: true })).kvs.map((kv) => kv.text()))).toEqual(new Set(["new!"]));
     });
 
-    it("a registered key stays as it is while it is confirmed", async () => {
+    it("an ephemeral key is not rewritten while it is kept alive", async () => {
       const request = vi.spyOn(client, "request");
       await using _ = await putEphemeral(client, `${at}here`, "1", { ttl: 4 });
       const read = async () => (await client.get(`${at}here`)).kvs[0]?.modRevision;
@@ -503,7 +504,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(runs).toBe(1);
     });
 
-    it("a namespace sees its own keys alone", async () => {
+    it("a namespace sees only its own keys", async () => {
       const view = client.namespace(at);
       const watch = view.watch("", { fromKey: true });
       await watch.opened();
@@ -516,7 +517,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
   });
 
   describe("services", () => {
-    it("name the members and say how they are", async () => {
+    it("list the members and report their status", async () => {
       const { members, header } = await client.members.list();
       expect(members.map(({ id, isLearner }) => [id, isLearner])).toEqual([[header.memberId, false]]);
       const endpoint = members[0]?.clientUrls[0] ?? "here";

@@ -1,4 +1,4 @@
-/** A real etcd that wants TLS and a certificate of each client. */
+/** The client against a real etcd that requires mutual TLS. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -51,7 +51,7 @@ const flagsOf = ({ trustedCaFile = "", certFile = "", keyFile = "" }: ClientTls)
   ...["--dial-timeout", "30s", "--command-timeout", "30s"],
 ];
 
-it("a client with certificates finds out that this is an etcd, also without a scheme", async () => {
+it("a client with certificates detects etcd, also without a URL scheme", async () => {
   const own = await client({ tls: ours });
   const bare = await client({ tls: ours, endpoints: endpoint.replace("https://", "") });
   await own.put("a", "1");
@@ -59,7 +59,7 @@ it("a client with certificates finds out that this is an etcd, also without a sc
   expect(await quorate(["get", "a", ...flagsOf(ours)])).toEqual({ code: 0, stdout: "a\n1\n", stderr: "" });
 });
 
-it("wrong certificates are refused by one line that says why, whichever protocol is asked for", async () => {
+it("bad certificates fail with a one-line reason, whichever protocol is requested", async () => {
   const [other, expired] = [await certificates(), await certificates(EXPIRED_DAYS)];
   const { trustedCaFile } = ours;
   const foreign = { ...ours, trustedCaFile: other.client.trustedCaFile };

@@ -1,4 +1,4 @@
-/** What only a real etcd cluster has: users, and leaders of its own that die. */
+/** The client against a real etcd cluster: unsupported features, authentication and leader failover. */
 import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { Client } from "../../../src/client/client.ts";
@@ -32,10 +32,12 @@ async function client(options: ConnectOptions): Promise<Client> {
   return made;
 }
 
-it("what etcd cannot do is refused by name, and can be done as the message says", async ({ endpoints }) => {
+it("features that etcd lacks fail with NOT_SUPPORTED_BY_ETCD, and the suggested alternative works", async ({
+  endpoints,
+}) => {
   const refused = { code: "NOT_SUPPORTED_BY_ETCD", outcome: "rejected" };
   expect(await failure(connect({ endpoints, protocol: "etcd", exactlyOnce: true }))).toMatchObject(refused);
-  // Nothing but the first call can tell that this is an etcd.
+  // The client detects etcd only at its first call.
   expect(await failure((await client({ endpoints, exactlyOnce: true })).put("a", "1"))).toMatchObject(refused);
   const plain = await client({ endpoints });
   expect(await failure(plain.snapshot().next())).toMatchObject(refused);
@@ -48,7 +50,7 @@ it("what etcd cannot do is refused by name, and can be done as the message says"
   expect([(await guarded()).succeeded, (await guarded()).succeeded]).toEqual([true, false]);
 });
 
-it("a key that is put with a ttl again takes no other key with it", async ({ endpoints }) => {
+it("putting a key with a ttl again deletes no other key", async ({ endpoints }) => {
   const plain = await client({ endpoints });
   await plain.put("login", "1", { ttl: 100 });
   const { lease } = (await plain.get("login")).kvs[0]!;
@@ -60,15 +62,15 @@ it("a key that is put with a ttl again takes no other key with it", async ({ end
 it("options that contradict each other are BAD_CONFIG", async ({ endpoints: [endpoint = ""] }) => {
   const foreign = connect({ endpoints: [`ws://${endpoint}`], protocol: "etcd" });
   expect(await failure(foreign)).toMatchObject({ code: "BAD_CONFIG" });
-  // Quorate's own protocol is not there.
+  // etcd does not speak quorate's native protocol.
   const own = await client({ endpoints: [`ws://${endpoint}`], dialTimeoutMs: 100 });
   expect(await failure(own.get("a"))).toMatchObject({ code: "UNAVAILABLE" });
 });
 
-it("users have a password and permissions, and stay logged in when both change and when leaders die", async (members) => {
+it("users stay authenticated across changes of password and permissions, and across leader failures", async (members) => {
   const { endpoints } = members;
   const users = new EtcdUsers(`http://${endpoints[0]}`);
-  // A colon in a password is no second one between it and the name.
+  // A colon in the password must not be taken for the separator after the name.
   for (const name of ["root", "app"]) await users.add(name, `${name}:s`);
   await users.grant("app", "app/", "app0");
   await users.enable("root:s");
@@ -85,11 +87,11 @@ it("users have a password and permissions, and stay logged in when both change a
   const denied = { code: "PERMISSION_DENIED", outcome: "rejected" };
   expect(await failure(app.put("jobs/a", "1"))).toMatchObject(denied);
   expect(await failure(app.watch("jobs/a").next())).toMatchObject(denied);
-  // Whoever is given the permission may, with the old connection. Every change of users makes etcd forget who has logged in.
+  // A new permission applies to the existing connection. Every change of users invalidates etcd's tokens.
   await users.grant("app", "jobs/", "jobs0");
   await app.put("jobs/a", "1");
 
-  // Nobody makes a call until a lease has ended, and etcd forgets the tokens meanwhile.
+  // No call is made until the lease has expired, and etcd's tokens expire meanwhile.
   const ends = app.watch("jobs/ends", { noPut: true });
   await ends.opened();
   await users.logIn("root:s");
@@ -101,7 +103,7 @@ it("users have a password and permissions, and stay logged in when both change a
   await app.delete("jobs/ends");
   await ends.next();
 
-  // etcd takes its time for a password.
+  // etcd checks passwords slowly.
   const patient = ["--dial-timeout", "30s", "--command-timeout", "30s"];
   const get = (...flags: string[]) => quorate(["get", "app/a", "--endpoints", endpoints.join(), ...patient, ...flags]);
   const found = { code: 0, stdout: "app/a\n1\n", stderr: "" };
@@ -114,7 +116,7 @@ it("users have a password and permissions, and stay logged in when both change a
   const leads = await Promise.all(endpoints.map(async (at) => (await app.status(at)).header.memberId === leader));
   await members.end(leads.indexOf(true), "SIGKILL");
   await app.put("app/b", "2", { timeoutMs: 20_000 }).catch(async (error: unknown) => {
-    // Nobody knows whether it happened, so the program looks.
+    // The outcome is unknown, so the application reads the key to find out.
     expect(error).toMatchObject({ outcome: "unknown" });
     if ((await app.get("app/b", { timeoutMs: 20_000 })).count === 0) await app.put("app/b", "2", { timeoutMs: 20_000 });
   });
@@ -123,7 +125,7 @@ it("users have a password and permissions, and stay logged in when both change a
   expect(told).toEqual(["app/a", "app/b"]);
 });
 
-it("a program gets a new token of its own service when users change, because etcd then refuses the old one", async () => {
+it("the client fetches a new token from the application when a change of users invalidates the old one", async () => {
   const key = jwtKeyFile();
   const flags = [`--auth-token=jwt,priv-key=${key},sign-method=HS256,ttl=5m`];
   await using closed = await EtcdCluster.start(realEtcd()!, 1, { flags });

@@ -1,4 +1,4 @@
-/** The four ways from quorate's client to a store. What a program sees must be the same on each of them. */
+/** The four backends of quorate's client. An application must see the same behaviour on each. */
 import { onTestFinished } from "vitest";
 import type { Client } from "../../../src/client/client.ts";
 import { type ConnectOptions, connect } from "../../../src/node/connect.ts";
@@ -7,15 +7,15 @@ import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
 
 export interface Store extends AsyncDisposable {
-  /** A client of its own, which ends with the test. */
+  /** A new client, which is closed when the test ends. */
   client(options?: ConnectOptions): Promise<Client>;
 }
 
 export interface Way {
   readonly name: string;
-  /** Quorate's own protocol, which says more than etcd's. */
+  /** Whether it uses quorate's native protocol, which carries more information than etcd's. */
   readonly isOwn: boolean;
-  /** `undefined`: what it needs is not here. */
+  /** Resolves to `undefined` if the backend is not available on this machine. */
   readonly open: () => Promise<Store | undefined>;
 }
 

@@ -1,6 +1,7 @@
 /**
- * What either store answers, in one form: every field that does not name a member or a moment, as plain values. Keys and
- * values are byte strings (one character per byte), so that answers compare deeply and print readably.
+ * The common form of both stores' responses: plain values for every field that does not depend on the member or on
+ * timing. Keys and values are byte strings (one character per byte), so that responses compare deeply and print
+ * readably.
  */
 import { toByteString } from "../../../src/base/bytes.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
@@ -13,12 +14,12 @@ export type LeaseRequest = OfKind<
   "leaseGrant" | "leaseRevoke" | "leaseKeepAlive" | "leaseTimeToLive" | "leaseList"
 >;
 
-/** What may be asked of both, with one answer each. */
+/** The unary requests that both stores support. */
 export type CallRequest = RequestOp | OfKind<Requests, "compact"> | LeaseRequest;
 
-/** One of the two under comparison, and whatever keeps it running. */
+/** One of the two stores under comparison, with its resources. */
 export interface Side extends AsyncDisposable {
-  /** Throws what is no answer: a lost connection, a time-out, an error that does not say that nothing happened. */
+  /** Throws if there is no definite response: a lost connection, a timeout, or an error whose outcome is unknown. */
   ask(request: CallRequest): Promise<Answer>;
   /** Opens a watch stream. */
   watch(): Promise<WatchFeed>;
@@ -40,7 +41,7 @@ export interface EventAnswer {
 
 /** etcd's WireWatchResponse. */
 export interface WatchMessage {
-  /** The header's. */
+  /** The revision in the header. */
   readonly revision: number;
   readonly watchId: number;
   readonly created: boolean;
@@ -51,17 +52,20 @@ export interface WatchMessage {
   readonly events: readonly EventAnswer[];
 }
 
-/** A step of a program: a call, something asked of the program's watch stream, or a look at what it has told. */
+/**
+ * A step of a program: a call, a request on the program's watch stream, or a look (a comparison of the events
+ * received).
+ */
 export type Step = CallRequest | WatchStep | LookStep;
 
 interface WatchStep {
   readonly kind: "watch";
   readonly request: WatchRequest;
-  /** Whether every watcher of the stream, of which there are some, has seen everything: so etcd answers a progress request. */
+  /** Whether the stream has watchers and all of them are synced. Only then does etcd respond to a progress request. */
   readonly inStep: boolean;
 }
 
-/** At a moment at which each watcher has been told everything up to the present revision. */
+/** Taken when each watcher has received all events up to the current revision. */
 export interface LookStep {
   readonly kind: "look";
   readonly watchers: readonly Watcher[];
@@ -73,13 +77,13 @@ export interface Watcher {
   readonly from: number;
   /** The compact revision when it was created. */
   readonly compacted: number;
-  /** It is not told of puts, or not of deletions. */
+  /** The watcher filters out puts or deletes. */
   readonly filtered?: boolean;
 }
 
 export type Answer = Refusal | Granted | Told;
 
-/** What a watch stream said. For a look: each watcher's messages, in the order of the watchers. */
+/** The messages of a watch stream. For a look: each watcher's messages, in the order of the watchers. */
 export interface Told {
   readonly kind: "told";
   readonly messages: readonly WatchMessage[];
@@ -87,14 +91,14 @@ export interface Told {
 
 export interface Refusal {
   readonly kind: "refused";
-  /** gRPC's number. */
+  /** The gRPC status code. */
   readonly code: number;
   readonly message: string;
 }
 
 export interface Granted {
   readonly kind: "granted";
-  /** The header's. */
+  /** The revision in the header. */
   readonly revision: number;
   readonly result: ResultAnswer;
 }

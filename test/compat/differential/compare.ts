@@ -1,11 +1,11 @@
 /**
- * Runs random programs on two stores until enough operations were compared.
+ * Differential testing: runs random programs on two stores until enough operations have been compared.
  *
- * Both stores are new at the beginning and are always fed the same, so their revisions are the same numbers throughout
- * and answers compare as they are. A new etcd costs as much time as hundreds of operations, so most programs run on a
- * used pair: cleared (everything deleted, and compacted away), and with their revisions counted from there. What a program
- * meets is then the same wherever it runs; so a failing one can be shrunk, and replayed alone by seed and path. After a
- * difference the two may no longer be in step: the next program gets a new pair.
+ * Both stores start empty and get the same requests, so their revisions are equal and responses compare directly.
+ * Starting an etcd costs as much as hundreds of operations, so most programs reuse a pair. The pair is cleared
+ * (everything deleted and compacted), and revisions are counted from there. A program thus sees the same state wherever
+ * it runs, so a failing one can be shrunk, and replayed alone by seed and path. After a difference the stores may have
+ * diverged, so the next program gets a new pair.
  */
 import fc from "fast-check";
 import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
@@ -22,22 +22,25 @@ export interface ComparisonOptions {
     readonly normalisers: readonly Normaliser[];
   }>;
   readonly seed: number;
-  /** Fewest to compare. A request is one, however many operations it holds; so is a look at what watches have told. */
+  /**
+   * The minimum number to compare. A request counts as one, however many operations it holds. So does a comparison of
+   * watch events.
+   */
   readonly operations: number;
-  /** Where the failure of an earlier run lies: only that program is run. Its report names it. */
+  /** The fast-check path from the report of an earlier failure. Only that program is run. */
   readonly path?: string | undefined;
-  /** Most steps of a program. Default 60. */
+  /** The maximum steps of a program. Default 60. */
   readonly maxLength?: number;
-  /** Pairs of stores that run programs at the same time, for most of a call is waiting. Default 1. */
+  /** Pairs of stores that run programs concurrently, because a call mostly waits. Default 1. */
   readonly lanes?: number;
-  /** Told after each round how many operations were compared so far. */
+  /** Called after each round with the number of operations compared so far. */
   readonly onRound?: (operations: number) => void;
 }
 
 export interface Comparison {
   readonly programs: number;
   readonly operations: number;
-  /** How often each kind of step was granted and each refusal met. */
+  /** How often each kind of step succeeded and each error occurred. */
   readonly answers: ReadonlyMap<string, number>;
 }
 
@@ -62,7 +65,7 @@ class Comparing implements Comparison {
   readonly #o: ComparisonOptions;
   readonly #programs: fc.Arbitrary<Program>;
   #rounds = 0;
-  /** That which found a difference, and now looks for the smallest. The others are not needed any more. */
+  /** The lane that found a difference and is shrinking it. The other lanes can stop. */
   #failed: Lane | undefined;
 
   constructor(options: ComparisonOptions) {
@@ -70,7 +73,9 @@ class Comparing implements Comparison {
     this.#programs = programOf(options.maxLength ?? STEPS_MAX);
   }
 
-  /** One program after the other on a pair of its own, whole rounds. Which lane runs a round changes nothing in it. */
+  /**
+   * Runs whole rounds of programs, one after the other, on its own pair. A round is the same in whichever lane it runs.
+   */
   async lane(): Promise<void> {
     const lane = new Lane({ open: this.#o.open, onAnswer: (step, answer) => this.#count(step, answer) });
     try {
@@ -106,7 +111,7 @@ class Comparing implements Comparison {
       "etcd and quorate differ. The smallest program found, with revisions as on a new store:\n" +
         `${errorInstance instanceof Error ? errorInstance.message : String(errorInstance)}\n` +
         `Again: npm run test:etcd -- --seed ${seed} --path ${counterexamplePath}`,
-      // Beyond a difference: what went wrong, and where.
+      // The underlying error, if there was more than a difference.
       errorInstance instanceof Difference ? { cause: errorInstance.cause } : { cause: errorInstance },
     );
   }
@@ -124,7 +129,7 @@ class Comparing implements Comparison {
 
 type LaneOptions = Pick<ComparisonOptions, "open"> & Pick<PairOptions, "onAnswer">;
 
-/** A pair of stores, and its replacement by a new one where a program needs that. */
+/** A pair of stores, which is replaced when a program needs a new one. */
 class Lane {
   readonly #o: LaneOptions;
   #pair: Pair | undefined;

@@ -1,10 +1,10 @@
 /**
- * quorate against a real etcd (Debian's package etcd-server; `ETCD_BIN` names another), over random programs:
+ * Differential test of quorate against a real etcd (Debian's package etcd-server, or `ETCD_BIN`), with random programs:
  *
  *     npm run test:etcd -- [--operations 1000000] [--through grpc] [--seed N [--path P]]
  *
- * Without an etcd the test is skipped, but where `QUORATE_REQUIRE_ETCD=1` (CI) that is a failure. Differences that are
- * meant stand in docs/reference/etcd-compatibility.md, those between versions of etcd in normalisers.ts.
+ * Without an etcd the test is skipped, or fails if `QUORATE_REQUIRE_ETCD=1` (CI). Intended differences are listed in
+ * docs/reference/etcd-compatibility.md, and those between etcd versions in normalisers.ts.
  */
 import { expect, test } from "vitest";
 import { ERRORS } from "../../../src/base/errors.ts";
@@ -15,7 +15,10 @@ import { Etcd, findEtcd } from "./etcd.ts";
 import { NORMALISERS } from "./normalisers.ts";
 import { Quorate } from "./quorate.ts";
 
-/** How quorate is asked, and how much of that each `npm test` does: below the doors all ways are one. */
+/**
+ * The entry points to quorate, and each one's share of the operations in `npm test`. Below the entry points, all run
+ * the same code.
+ */
 const WAYS = {
   client: { start: () => Quorate.start(), share: 1 },
   grpc: { start: () => QuorateBehind.start("grpc"), share: 0.1 },
@@ -24,16 +27,16 @@ const WAYS = {
 const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? 20_000);
 const through = process.env.QUORATE_ETCD_THROUGH;
 if (through !== undefined && !(through in WAYS)) throw new RangeError(`--through ${Object.keys(WAYS).join(" or ")}`);
-/** Each with an etcd of its own: they wait for each other less than one does for itself. */
+/** Each lane has its own etcd, so that their waits overlap. */
 const LANES = 6;
-/** The long form says how far it is. */
+/** A long run reports its progress. */
 const REPORT_EVERY = 50_000;
 const path = process.env.QUORATE_ETCD_PATH;
 const seed = testSeed();
 const binary = findEtcd();
 const needsEtcd = test.skipIf(binary === undefined && process.env.QUORATE_REQUIRE_ETCD !== "1");
 
-/** Every refusal that programs can provoke; a run must have met them all, and granted each kind of request. */
+/** Every error that programs can provoke. A run must hit all of them, and succeed with each kind of request. */
 const REFUSALS = [
   "COMPACTED",
   "DUPLICATE_KEY",
@@ -99,13 +102,13 @@ for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (t
       );
       if (path !== undefined) return;
       expect(done).toBeGreaterThanOrEqual(operations);
-      // Only a long run has met them all.
+      // Only a long run hits all of them.
       if (operations < 20_000) return;
       expect([...answers.keys()]).toEqual(
         expect.arrayContaining([...KINDS, ...REFUSALS.map((code) => ERRORS[code].message)]),
       );
     },
-    // The bound only ends a hang; a failing program takes a new etcd for each step of its shrinking.
+    // The timeout only catches hangs. A failing program starts a new etcd for each shrinking step.
     300_000 + 20 * operations,
   );
 }

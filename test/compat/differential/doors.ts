@@ -1,4 +1,4 @@
-/** A quorate member in this process, asked as etcd's clients ask: by gRPC, or by JSON over its gateway. */
+/** A quorate member in this process, called through the etcd v3 API: over gRPC, or through the JSON gateway. */
 import { Agent, request as httpRequest } from "node:http";
 import type { ServiceError } from "@grpc/grpc-js";
 import { silent } from "../../../src/platform/log.ts";
@@ -25,7 +25,7 @@ const METHODS: Readonly<Record<CallRequest["kind"], readonly [string, string]>> 
   leaseList: ["Lease/LeaseLeases", "LeaseLeases"],
 };
 
-/** What a request is answered with, in the gateway's JSON. */
+/** An entry point of the etcd v3 API. Responses are in the gateway's JSON format. */
 interface Door extends Disposable {
   ask(request: CallRequest): Promise<string>;
   watch(told: (line: string) => void, ended: (error: Error) => void): { write(request: Json): void; close(): void };
@@ -95,7 +95,7 @@ class GatewayDoor implements Door {
     });
   }
 
-  /** Requests go on in the body while answers come, one a line. */
+  /** Requests are streamed in the body while responses arrive, one per line. */
   watch(told: (line: string) => void, ended: (error: Error) => void): ReturnType<Door["watch"]> {
     const call = httpRequest(this.#url + WATCH_PATH, { method: "POST", agent: false }, (reply) => {
       let rest = "";

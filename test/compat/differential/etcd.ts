@@ -14,21 +14,21 @@ import { answerOfGateway, bodyOf, pathOf, WATCH_PATH, watchBodyOf, watchMessageO
 /** The binary to run: `ETCD_BIN`, or Debian's (package etcd-server). `undefined` if it does not run. */
 export function findEtcd(): string | undefined {
   const given = process.env.ETCD_BIN ?? "etcd";
-  // It will run elsewhere.
+  // etcd runs in another working directory.
   const binary = given.includes("/") ? resolve(given) : given;
   return spawnSync(binary, ["--version"], { stdio: "ignore" }).status === 0 ? binary : undefined;
 }
 
-/** A name in etcd's working directory instead of a port: nobody else can have it. */
+/** A Unix socket in etcd's working directory, which avoids port collisions. */
 const SOCKET = "etcd:0";
 const ATTEMPTS_MAX = 3_000;
 const CALL_TIMEOUT_MS = 60_000;
-/** Its last words, for the error that tells of its end. */
+/** How much of etcd's log is kept for the error that reports its exit. */
 const LOG_CHARS_MAX = 4_000;
 
-/** The shell ends etcd and removes its data when its own input ends, as it does with this process, however that dies. */
+/** The shell kills etcd and removes its data when its stdin closes, which happens however this process dies. */
 const GUARD = '"$0" "$@" </dev/null & etcd=$!; read -r _; kill -9 "$etcd"; wait; rm -rf data etcd:0';
-/** etcd must be given addresses for peers. It has none, so those that it only tells others name nothing. */
+/** etcd requires peer addresses. It has no peers, so the advertised ones are dummies. */
 const FLAGS = [
   ...["--data-dir", "data", "--logger", "zap", "--log-level", "error"],
   ...["--listen-client-urls", `unix://${SOCKET}`, "--advertise-client-urls", "http://127.0.0.1:1"],
@@ -45,15 +45,15 @@ export class Etcd implements Side {
   #version = "";
 
   private constructor(binary: string, flags: readonly string[]) {
-    // etcd takes 64 MiB at a time for its log.
+    // etcd preallocates its WAL in files of 64 MiB.
     this.#dir = mkdtempSync(join(fastDirectory(), "quorate-etcd-"));
     this.#guard = spawn("/bin/sh", ["-c", GUARD, binary, ...FLAGS, ...flags], {
       cwd: this.#dir,
       stdio: ["pipe", "pipe", "pipe"],
       env: {
-        // Its settings are these alone.
+        // Inherit no etcd settings from the environment.
         ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("ETCD_"))),
-        // It has little to do at a time and little to keep: threads that look for work and a busy collector cost a fifth.
+        // The load is small. Spinning threads and frequent garbage collection would cost a fifth.
         GOMAXPROCS: "1",
         GOGC: "800",
       },
@@ -72,7 +72,7 @@ export class Etcd implements Side {
         const health = await etcd.#http("GET", "/health").catch((error: Error) => error.message);
         if (health.includes('"true"')) break;
         if (attempts >= ATTEMPTS_MAX) throw new Error(`etcd did not come up: ${health}`);
-        // The one thing that tells from outside that another program has come up, in each of its versions.
+        // Polling is the only readiness check that works with every version of etcd.
         await pause(10);
       }
       etcd.#version = (JSON.parse(await etcd.#http("GET", "/version")) as { etcdserver: string }).etcdserver;
@@ -96,7 +96,9 @@ export class Etcd implements Side {
     return answer;
   }
 
-  /** The gateway takes a stream's requests one by one only over a WebSocket: each a message, as are the answers. */
+  /**
+   * The gateway takes streaming requests one by one only over a WebSocket, with one message per request or response.
+   */
   async watch(): Promise<WatchFeed> {
     const mailbox = new Mailbox();
     const socket = new WebSocket(`ws://etcd${WATCH_PATH}`, {
@@ -137,7 +139,7 @@ export class Etcd implements Side {
     rmSync(this.#dir, { recursive: true, force: true });
   }
 
-  /** For what is no request of quorate's own: the answer as text. */
+  /** Sends a raw request and returns the response body. */
   post(path: string, body: object, headers: Readonly<Record<string, string>>): Promise<string> {
     return this.#http("POST", path, body, headers);
   }
@@ -164,5 +166,8 @@ export class Etcd implements Side {
   }
 }
 
-/** INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE: it certainly did not happen (etcd-semantics 9.5). */
+/**
+ * INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE: the request was certainly not applied (etcd-semantics
+ * 9.5).
+ */
 const REFUSALS: readonly number[] = [3, 5, 9, 11];

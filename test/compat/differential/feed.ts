@@ -1,8 +1,8 @@
-/** What came on a watch stream and was not taken yet. */
+/** A queue of the unread messages of a watch stream. */
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import type { WatchMessage } from "./answer.ts";
 
-/** Only ends a hang: what does not come is a difference as well. */
+/** Only catches hangs. A missing message counts as a difference. */
 const PATIENCE_MS = 60_000;
 
 export class Mailbox {
@@ -17,7 +17,7 @@ export class Mailbox {
     else reader.resolve(message);
   }
 
-  /** Nothing more comes. What came before is still to be had. */
+  /** Ends the queue. Earlier messages can still be read. */
   fail(error: unknown): void {
     this.#end ??= { error };
     this.#reader?.reject(this.#end.error);

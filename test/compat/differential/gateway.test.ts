@@ -85,7 +85,7 @@ describe("a request to the gateway", () => {
   });
 });
 
-test("a lease's request has the names of the .proto, and each its path", () => {
+test("lease requests use the .proto field names and their own paths", () => {
   const id = leaseId(-(2n ** 63n));
   const requests: readonly (readonly [CallRequest, string, object])[] = [
     [{ kind: "leaseGrant", ttl: 60, id }, "/v3/lease/grant", { TTL: "60", ID: "-9223372036854775808" }],
@@ -111,7 +111,7 @@ test("a watch stream's requests have the names of the .proto", () => {
   expect(watchBodyOf({ kind: "progress" })).toEqual({ progress_request: {} });
 });
 
-describe("an answer of the gateway", () => {
+describe("a gateway response", () => {
   const header = { cluster_id: "324952591200643719", member_id: "33", revision: "9", raft_term: "2" };
   const read = (kind: CallRequest["kind"], json: object) => {
     const request: Record<CallRequest["kind"], CallRequest> = {
@@ -131,7 +131,7 @@ describe("an answer of the gateway", () => {
   const kv = { key: "/w==", create_revision: "2", mod_revision: "3", version: "2", value: "AA==", lease: "-5" };
   const kvRead = { key: "\xff", createRevision: 2, modRevision: 3, version: 2, value: "\0", lease: "-5" };
 
-  test("what it leaves out is zero, false or empty", () => {
+  test("reads missing fields as zero, false or empty", () => {
     expect(read("range", { header })).toEqual({
       kind: "granted",
       revision: 9,
@@ -145,7 +145,7 @@ describe("an answer of the gateway", () => {
     });
   });
 
-  test("a transaction's has one per operation, each with its own revision; a nested header is empty", () => {
+  test("to a transaction has one result per operation, each with its own revision, and an empty nested header", () => {
     const responses = [
       { response_range: { header: { revision: "8" }, kvs: [kv], more: true, count: "4" } },
       { response_put: { header: { revision: "9" }, prev_kv: kv } },
@@ -168,7 +168,7 @@ describe("an answer of the gateway", () => {
     });
   });
 
-  test("a lease's", () => {
+  test("to a lease request is parsed", () => {
     const granted = (result: object): object => ({ kind: "granted", revision: 9, result });
     expect(read("leaseGrant", { header, ID: "-7", TTL: "60" })).toEqual(
       granted({ kind: "leaseGrant", id: "-7", ttl: 60 }),
@@ -189,7 +189,7 @@ describe("an answer of the gateway", () => {
     expect(read("leaseList", { header })).toEqual(granted({ kind: "leaseList", leases: [] }));
   });
 
-  test("a watch stream's", () => {
+  test("on a watch stream is parsed", () => {
     const events = [
       { kv, prev_kv: kv },
       { type: "DELETE", kv: { key: "/w==", mod_revision: "4" } },
@@ -218,7 +218,7 @@ describe("an answer of the gateway", () => {
     expect(() => watchMessageOfGateway('{"error":{"code":14,"message":"no leader"}}')).toThrow("not compared");
   });
 
-  test("an error is a refusal, whatever was asked", () => {
+  test("with an error is a rejection, for any request", () => {
     const error = { error: "no", message: "no", code: 11 };
     for (const kind of ["range", "compact"] as const) {
       expect(read(kind, error)).toEqual({ kind: "refused", code: 11, message: "no" });

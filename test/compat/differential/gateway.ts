@@ -1,4 +1,4 @@
-/** etcd's JSON gateway (etcd-semantics 12.2 and 12.3): a request as path and body, and what comes back as an answer. */
+/** etcd's JSON gateway (etcd-semantics 12.2 and 12.3): encodes a request as path and body, and parses the response. */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import type {
@@ -44,7 +44,7 @@ export function pathOf(request: CallRequest): string {
   return PATHS[request.kind];
 }
 
-// --- out: `JSON.stringify` leaves out what is undefined, and the gateway takes that for the default ---
+// --- requests: `JSON.stringify` omits undefined fields, and the gateway uses their defaults ---
 
 export function bodyOf(request: CallRequest): Json {
   switch (request.kind) {
@@ -164,7 +164,7 @@ function enumName(word: string | undefined): string | undefined {
   return word?.replace(/[A-Z]/, (letter) => `_${letter}`).toUpperCase();
 }
 
-// --- in: every field is read by its name, and one that nobody read is an error, or a new one would go uncompared ---
+// --- responses: an unknown field is an error, so that no new field goes uncompared ---
 
 export function answerOfGateway(request: CallRequest, body: string): Answer {
   const json: unknown = JSON.parse(body);
@@ -179,7 +179,7 @@ export function answerOfGateway(request: CallRequest, body: string): Answer {
   return { kind: "granted", revision, result };
 }
 
-/** A stream's answer: one request was sent, so one comes. */
+/** Keep-alive is a stream. One request was sent, so one response arrives. */
 function keepAliveAnswer(json: unknown): Answer {
   const { header, ID, TTL } = fieldsOf(fieldsOf(json, "result").result, "header", "ID", "TTL");
   const result = { kind: "leaseKeepAlive", id: int64(ID), ttl: int(TTL) } as const;
@@ -298,7 +298,7 @@ function readKv(json: unknown): KvAnswer {
   };
 }
 
-/** The rest of a header names the member and the moment. A nested transaction's is empty. */
+/** The rest of a header depends on the member and on timing. A nested transaction's header is empty. */
 function headerRevision(json: unknown): number {
   return int(fieldsOf(json, "revision", "cluster_id", "member_id", "raft_term").revision);
 }

@@ -1,4 +1,4 @@
-/** What the differential test is worth without an etcd: it must find a store that answers wrongly, and say how. */
+/** Tests the differential harness without an etcd: it must detect a store that responds wrongly, and report how. */
 import { describe, expect, test } from "vitest";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -10,7 +10,7 @@ import { Quorate } from "./quorate.ts";
 
 const seed = testSeed();
 
-/** What is changed in an answer, or in the question. */
+/** An injected change to a request or a response. */
 interface Defect {
   readonly question?: (request: CallRequest) => CallRequest;
   readonly answer?: (answer: Answer, request: CallRequest) => Answer;
@@ -84,8 +84,9 @@ const events = (change: (events: WatchMessage["events"]) => WatchMessage["events
 });
 
 /**
- * Of at most 16 operations. One may be two steps (a compaction, and a watch from there), and a look takes two: what makes an
- * event for each watcher, and itself. Some seeds shrink to three operations of which two are such: 6 steps were too few.
+ * Out of at most 16 operations. An operation may take two steps (a compaction, and a watch from there), and so does a
+ * look (the sentinel write, and the comparison). Some seeds shrink to three operations with two of these, so 6 steps
+ * were too few.
  */
 const STEPS_MAX = 10;
 const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
@@ -172,8 +173,8 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
   ],
 ];
 
-describe("a store that differs is found", () => {
-  test.each(DEFECTS)(`one that %s, by at most ${STEPS_MAX} steps (seed ${seed})`, async (_name, defect) => {
+describe("the harness detects a faulty store", () => {
+  test.each(DEFECTS)(`that %s, in at most ${STEPS_MAX} steps (seed ${seed})`, async (_name, defect) => {
     const text = await failureOf(compareWith(defect, 5_000));
     expect(text.match(/^\d+\. /gm)!.length).toBeLessThanOrEqual(STEPS_MAX);
     expect(text).toMatch(/^ {3}etcd: {4}\{.+\n {3}quorate: \{/m);
@@ -183,7 +184,7 @@ describe("a store that differs is found", () => {
     expect(await replayed).toContain(text.slice(0, text.indexOf("Again:")));
   });
 
-  test("one that does not answer: the report shows what it was asked", async () => {
+  test("that does not respond, and reports the request", async () => {
     const silent: Defect = {
       answer: (answer, { kind }) => {
         if (kind === "compact") throw new Error("the store is gone");
@@ -195,7 +196,7 @@ describe("a store that differs is found", () => {
     expect(text).toContain("no answer: Error: the store is gone");
   });
 
-  test(`and one that does not differ is not (seed ${seed})`, async () => {
+  test(`and accepts a correct one (seed ${seed})`, async () => {
     const { operations, answers } = await compareWith({}, 1_000);
     expect(operations).toBeGreaterThanOrEqual(1_000);
     expect([...answers.keys()]).toEqual(

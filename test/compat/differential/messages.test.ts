@@ -1,4 +1,4 @@
-/** etcd's messages: what is written here another library reads, and the other way round, in protobuf and in JSON. */
+/** Interoperability of the etcd message codecs with another library, in both directions, in protobuf and in JSON. */
 import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -15,7 +15,7 @@ import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
 
-/** What the messages of a call are called. */
+/** The message names of each RPC. */
 const NAMES: Readonly<Record<string, readonly [request: string, response: string]>> = {
   range: ["RangeRequest", "RangeResponse"],
   put: ["PutRequest", "PutResponse"],
@@ -49,7 +49,10 @@ const calls = { ...CALLS, leaseKeepAlive: KEEP_ALIVE } as unknown as Readonly<Re
 
 const utf8 = new TextEncoder();
 
-/** Both forms of `value` say what the other library reads from the first, and both are read as the same. */
+/**
+ * Checks that both encodings of `value` match the other library's reading of the protobuf bytes, and decode to the same
+ * value.
+ */
 function agree<T>(codec: Codec<T>, message: string, value: T): void {
   const other = oracle(message);
   const bytes = codec.encode(value);
@@ -62,8 +65,8 @@ function agree<T>(codec: Codec<T>, message: string, value: T): void {
   expect(codec.toJson(again)).toEqual(json);
 }
 
-describe(`another library reads and writes the same (seed ${seed})`, () => {
-  test("of every request that etcd has", () => {
+describe(`the codecs agree with another library (seed ${seed})`, () => {
+  test("on every etcd request", () => {
     const seen = new Set<string>();
     fc.assert(
       fc.property(anyRequest, (request) => {
@@ -77,7 +80,7 @@ describe(`another library reads and writes the same (seed ${seed})`, () => {
     expect([...seen].sort()).toEqual(Object.keys(NAMES).sort());
   });
 
-  test("of every answer", () => {
+  test("on every response", () => {
     fc.assert(
       fc.property(anyResponse, (response) => {
         const { kind } = response.result;
@@ -85,7 +88,7 @@ describe(`another library reads and writes the same (seed ${seed})`, () => {
         const call = calls[called];
         if (call === undefined) return;
         const { header, result } = response;
-        // What a member adds for etcd's clients; and checksums have 32 bits.
+        // The fields that a member adds for etcd clients. Checksums have 32 bits.
         const more = {
           status: { storageVersion: "3.7.0", downgradeInfo: { enabled: false, targetVersion: "" } },
           hashKv: { hash: result.kind === "hashKv" ? result.hash >>> 0 : 0 },
@@ -97,7 +100,7 @@ describe(`another library reads and writes the same (seed ${seed})`, () => {
     );
   });
 
-  test("of watches", () => {
+  test("on watch messages", () => {
     fc.assert(
       fc.property(anyWatchRequest, anyWatchResponse, (request, response) => {
         agree(WATCH.request, "WatchRequest", request);
@@ -108,9 +111,9 @@ describe(`another library reads and writes the same (seed ${seed})`, () => {
   });
 });
 
-describe("the bytes", () => {
-  test("are those that etcd's own clients send and take", () => {
-    // Of `etcdctl put a b --lease=4d2`, and of the answer at revision 7.
+describe("protobuf encoding", () => {
+  test("matches the bytes of etcd's own clients", () => {
+    // Captured from `etcdctl put a b --lease=4d2` and its response at revision 7.
     const put = Uint8Array.of(0x0a, 1, 0x61, 0x12, 1, 0x62, 0x18, 0xd2, 0x09);
     const request = CALLS.put.request.decode(put);
     expect(request).toMatchObject({ kind: "put", key: bytesOf("a"), value: bytesOf("b"), lease: 1234n });
@@ -121,7 +124,7 @@ describe("the bytes", () => {
     );
   });
 
-  test("of fields that nobody here knows are passed over, in every form", () => {
+  test("skips unknown fields of every wire type", () => {
     const unknown = [
       0xa0,
       0x06,
@@ -146,7 +149,7 @@ describe("the bytes", () => {
     expect(read).toEqual(CALLS.range.request.decode(Uint8Array.of(0x0a, 1, 0x61)));
   });
 
-  test("that are no message get a name, whatever they are", () => {
+  test("rejects arbitrary invalid bytes with an error code", () => {
     const codecs = [...Object.values(calls), WATCH].flatMap((call) => [
       call!.request,
       call!.response,
@@ -165,7 +168,7 @@ describe("the bytes", () => {
     );
   });
 
-  test("of transactions in transactions do not exhaust the stack", () => {
+  test("limits the nesting of transactions before the stack overflows", () => {
     let txn: Uint8Array = new Uint8Array(0);
     for (let depth = 0; depth < 1_000; depth++) txn = nested(txn);
     expect(() => CALLS.txn.request.decode(txn)).toThrow("nested too deeply");
@@ -183,7 +186,7 @@ describe("the bytes", () => {
     ["a group", [0xa3, 0x06, 0xa4, 0x06]],
     ["the end of a group", [0xa4, 0x06]],
     ["the wrong wire type", [0x08, 1]],
-  ])("are rejected with %s, also in a nested message", (_, bytes) => {
+  ])("rejects %s, also in a nested message", (_, bytes) => {
     const invalid = expect.objectContaining({ code: "INVALID_REQUEST" });
     expect(() => CALLS.range.request.decode(Uint8Array.from(bytes))).toThrow(invalid);
     // Valid fields follow, which the nested message must not reach.
@@ -191,7 +194,7 @@ describe("the bytes", () => {
     expect(() => CALLS.txn.request.decode(Uint8Array.from(txn))).toThrow(invalid);
   });
 
-  test("of 64 bits are exact for ids, and saturate for other integers", () => {
+  test("keeps 64-bit ids exact, and saturates other integers", () => {
     const [lowest, highest] = [
       [...Array(9).fill(0x80), 1],
       [...Array(8).fill(0xff), 0x7f],
@@ -202,7 +205,7 @@ describe("the bytes", () => {
     expect(ids).toEqual([-(2n ** 63n), 2n ** 63n - 1n]);
   });
 
-  test("of a deeply nested value are not moved once for each level", () => {
+  test("does not copy a deeply nested value once per level", () => {
     let txn: Uint8Array = new ProtobufWriter()
       .uint32(tagOf(2, LENGTH))
       .fork()
@@ -229,7 +232,7 @@ function nested(txn: Uint8Array): Uint8Array {
 describe("JSON", () => {
   const range = (json: string) => CALLS.range.request.fromJson(utf8.encode(json));
 
-  test("takes integers of 64 bits exactly, in quotes and bare", () => {
+  test("parses 64-bit integers exactly, quoted or not", () => {
     const id = 7587848390817726464n + 1n;
     for (const json of [`{"ID":"${id}"}`, `{"ID":${id}}`, `{ "ID" : ${id} , "x" : 1.25 }`]) {
       expect(CALLS.leaseRevoke.request.fromJson(utf8.encode(json)).id).toBe(id);
@@ -239,7 +242,7 @@ describe("JSON", () => {
     expect(CALLS.leaseRevoke.request.fromJson(utf8.encode(tricky)).id).toBe(1n);
   });
 
-  test("takes both names of a field, words as numbers, and base64 of URLs", () => {
+  test("accepts both names of a field, enums as numbers, and URL-safe base64", () => {
     expect(range(`{"key":"_-8","range_end":"YQ==","sort_order":2,"sortTarget":"VALUE"}`)).toMatchObject({
       key: Uint8Array.of(0xff, 0xef),
       rangeEnd: bytesOf("a"),
@@ -257,7 +260,7 @@ describe("JSON", () => {
     [`{"limit":1.5}`, "quorate: the request is malformed: limit: not an integer"],
     [`{"serializable":"true"}`, "quorate: the request is malformed: serializable: not true or false"],
     ["[]", "quorate: the request is malformed: not an object"],
-  ])("refuses %s", (json, message) => {
+  ])("rejects %s", (json, message) => {
     expect(() => range(json)).toThrow(expect.objectContaining({ message }));
   });
 
@@ -265,7 +268,7 @@ describe("JSON", () => {
     ["a string without an end", `{"key":"${String.raw`\"`.repeat(30_000)}`],
     ["a string that ends in a line break", `{"key":"${String.raw`\"`.repeat(30_000)}\\\n`],
     ["half an escape", `{"key":"${String.raw`\"`.repeat(30_000)}\\`],
-  ])("is refused in little time: %s", (_, json) => {
+  ])("is rejected quickly: %s", (_, json) => {
     const before = process.cpuUsage();
     expect(() => range(json)).toThrow(expect.objectContaining({ code: "INVALID_REQUEST" }));
     const { user, system } = process.cpuUsage(before);
@@ -273,7 +276,7 @@ describe("JSON", () => {
     expect((user + system) / 1_000).toBeLessThan(2_000);
   });
 
-  test("comes in parts", () => {
+  test("is split into objects at any chunk boundary", () => {
     const stream = utf8.encode(String.raw`{"a":"}\"}"} {"b":[{}]}{"c"`);
     for (let cut = 0; cut <= stream.length; cut++) {
       const ends = new JsonObjectSplitter();

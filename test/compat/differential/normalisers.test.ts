@@ -29,18 +29,18 @@ const deletion = (key: string, modRevision: number): EventAnswer => ({
 describe(gatewayError.name, () => {
   const message = "etcdserver: key is not provided";
 
-  test("3.4's and 3.6's say the same", () => {
+  test("is read the same from 3.4 and 3.6", () => {
     expect(gatewayError.read({ error: message, message, code: 3 })).toEqual({ kind: "refused", code: 3, message });
     expect(gatewayError.read({ code: 3, message, details: [] })).toEqual({ kind: "refused", code: 3, message });
   });
 
-  test("an answer is no error", () => {
+  test("does not match a successful response", () => {
     expect(gatewayError.read({ header: { revision: "3" } })).toBeUndefined();
     expect(gatewayError.read({})).toBeUndefined();
     expect(gatewayError.read([])).toBeUndefined();
   });
 
-  test("a field that says something else is not passed over", () => {
+  test("does not ignore a field with other content", () => {
     expect(() => gatewayError.read({ error: "another", message, code: 3 })).toThrow("not compared");
     expect(() => gatewayError.read({ message, code: 3, status: "x" })).toThrow("not compared");
   });
@@ -62,7 +62,7 @@ describe("order of a transaction's checks", () => {
   const keeping = put({ ignoreValue: true });
   const both = put({ lease: leaseId(1n), ignoreValue: true });
 
-  test("shows before 3.6", () => {
+  test("applies before 3.6", () => {
     expect(shownBy(normaliser)).toEqual(["3.4.23", "3.4.34", "3.5.15", "3.5.16"]);
   });
 
@@ -72,7 +72,7 @@ describe("order of a transaction's checks", () => {
     ["the same in a transaction within", txn(old, txn(leased)), "LEASE_NOT_FOUND", "FUTURE_REVISION"],
     ["a put's key before its lease", txn(both), "KEY_NOT_FOUND", "LEASE_NOT_FOUND"],
   ];
-  test.each(same)("%s is the same refusal", (_name, request, etcd, quorate) => {
+  test.each(same)("%s counts as the same rejection", (_name, request, etcd, quorate) => {
     expect(normaliser.normalise(request, refused(etcd), refused(quorate))).toEqual(refused(quorate));
   });
 
@@ -89,7 +89,7 @@ describe("order of a transaction's checks", () => {
     expect(normaliser.normalise(request, refused(etcd), refused(quorate))).toEqual(refused(etcd));
   });
 
-  test("what is granted, or refused outside a transaction, stays", () => {
+  test("leaves successes, and rejections outside a transaction, unchanged", () => {
     const granted: Answer = { kind: "granted", revision: 2, result: { kind: "txn", succeeded: true, results: [] } };
     expect(normaliser.normalise(txn(old, both), granted, refused("COMPACTED"))).toBe(granted);
     expect(normaliser.normalise(both, refused("KEY_NOT_FOUND"), refused("LEASE_NOT_FOUND"))).toEqual(
@@ -108,7 +108,7 @@ describe("lease of keys only", () => {
   });
   const range = (more: Partial<RangeRequest>): RangeRequest => ({ kind: "range", key: bytes("k"), ...more });
 
-  test("shows from 3.7 on", () => {
+  test("applies from 3.7 on", () => {
     expect(shownBy(normaliser)).toEqual(VERSIONS.slice(5));
   });
 
@@ -148,11 +148,11 @@ describe("watch from below zero", () => {
     cancelReason: ERRORS.COMPACTED.message,
   });
 
-  test("shows in 3.4", () => {
+  test("applies to 3.4", () => {
     expect(shownBy(normaliser)).toEqual(["3.4.23", "3.4.34"]);
   });
 
-  test("created, then ended as compacted, is refused at once", () => {
+  test("treats created and then cancelled as compacted like an immediate rejection", () => {
     expect(normaliser.normalise(step(-1), told(created, canceled), told(refused))).toEqual(told(refused));
   });
 
@@ -164,7 +164,7 @@ describe("watch from below zero", () => {
     ["events in between", step(-1), told(created, message({ events: [put("k", 9)] }), canceled), told(refused)],
     ["another revision", step(-1), told(created, canceled), told({ ...refused, revision: 8 })],
   ];
-  test.each(other)("%s stays", (_name, asked, etcd, quorate) => {
+  test.each(other)("%s is unchanged", (_name, asked, etcd, quorate) => {
     expect(normaliser.normalise(asked, etcd, quorate)).toBe(etcd);
   });
 });
@@ -174,7 +174,7 @@ describe("progress of a watch in the future", () => {
   const step = (inStep: boolean): Step => ({ kind: "watch", request: { kind: "progress" }, inStep });
   const progress = told(message({ revision: 9, watchId: -1 }));
 
-  test("etcd is silent, and quorate's own client hears where the store is", () => {
+  test("etcd sends nothing, and quorate's native client gets the current revision", () => {
     expect(normaliser.normalise(step(false), told(), progress)).toBe(progress);
   });
 
@@ -182,7 +182,7 @@ describe("progress of a watch in the future", () => {
     ["a stream whose watchers have all seen everything", step(true), told(), progress],
     ["an answer that only etcd gives", step(false), progress, told()],
     ["another answer", step(false), told(), told(message({ revision: 9, watchId: 3 }))],
-  ])("%s stays", (_name, asked, etcd, quorate) => {
+  ])("%s is unchanged", (_name, asked, etcd, quorate) => {
     expect(normaliser.normalise(asked, etcd, quorate)).toBe(etcd);
   });
 });
@@ -192,11 +192,11 @@ describe("progress out of step", () => {
   const step = (inStep: boolean): Step => ({ kind: "watch", request: { kind: "progress" }, inStep });
   const progress = told(message({ revision: 9, watchId: -1 }));
 
-  test("shows in 3.4", () => {
+  test("applies to 3.4", () => {
     expect(shownBy(normaliser)).toEqual(["3.4.23", "3.4.34"]);
   });
 
-  test("3.4 answers where a newer etcd does not", () => {
+  test("3.4 responds where a newer etcd does not", () => {
     expect(normaliser.normalise(step(false), progress, told())).toEqual(told());
   });
 
@@ -206,19 +206,19 @@ describe("progress out of step", () => {
     ["another answer", step(false), told(message({ revision: 9, watchId: 3 })), told()],
     ["no answer", step(true), told(), progress],
   ];
-  test.each(other)("%s stays", (_name, asked, etcd, quorate) => {
+  test.each(other)("%s is unchanged", (_name, asked, etcd, quorate) => {
     expect(normaliser.normalise(asked, etcd, quorate)).toBe(etcd);
   });
 });
 
-describe("what a compaction drops at its own revision", () => {
+describe("events that a compaction drops at its own revision", () => {
   const replaced = named("change replaced within the compaction revision");
   const tombstone = named("tombstone at the compaction revision");
   const look = (from: number): LookStep => ({ kind: "look", watchers: [{ id: 2, from, compacted: 5 }] });
   const events = (...all: EventAnswer[]): Answer => told(message({ watchId: 2, events: all }));
   const [kept, gone, later] = [put("k", 5), deletion("b", 5), put("b", 7)];
 
-  test("the tombstone shows before 3.4.34 and 3.5.16, the rest always", () => {
+  test("the tombstone normaliser applies before 3.4.34 and 3.5.16, the other one always", () => {
     expect(shownBy(tombstone)).toEqual(["3.4.23", "3.5.15"]);
     expect(shownBy(replaced)).toEqual(VERSIONS);
   });
@@ -247,23 +247,23 @@ describe("what a compaction drops at its own revision", () => {
     ["the last change of a key", replaced, look(5), events(put("b", 5), later), events(put("b", 5), gone, later)],
     ["another key's", replaced, look(5), events(later), events(kept, later)],
   ];
-  test.each(other)("%s may not", (_name, normaliser, step, etcd, quorate) => {
+  test.each(other)("%s must not be missing", (_name, normaliser, step, etcd, quorate) => {
     expect(normaliser.normalise(step, etcd, quorate)).toEqual(etcd);
   });
 });
 
-describe("what a lease has left", () => {
+describe("remaining TTL of a lease", () => {
   const normaliser = named("what a lease has left");
   const step: Step = { kind: "leaseTimeToLive", id: leaseId(7n) };
   const left = (ttl: number, grantedTtl = 60): Answer =>
     granted({ kind: "leaseTimeToLive", id: "7", ttl, grantedTtl, keys: [] });
 
-  test("seconds apart are the same", () => {
+  test("may differ by seconds", () => {
     expect(normaliser.normalise(step, left(57), left(59))).toEqual(left(59));
     expect(normaliser.normalise(step, left(60), left(59))).toEqual(left(59));
   });
 
-  test("minutes apart, one of two ended, another grant, or more than was granted are not", () => {
+  test("must not differ by minutes, in expiry or in the granted TTL, nor exceed the granted TTL", () => {
     for (const [etcd, quorate] of [
       [left(20), left(59)],
       [left(-1, 0), left(59)],
@@ -290,7 +290,7 @@ test("order of leases: ascending, as signed numbers", () => {
   expect(normalise({ kind: "leaseList" }, leases("10", "9", "-1"), leases())).toEqual(leases("-1", "9", "10"));
 });
 
-test("an id that the server chose: any above 0, and only where the server chose", () => {
+test("a server-chosen lease id may be any above 0, but a requested one must match", () => {
   const lease = (id: string, ttl = 60): Answer => granted({ kind: "leaseGrant", id, ttl });
   const { normalise } = named("an id that the server chose");
   const step: Step = { kind: "leaseGrant", ttl: 60 };
@@ -301,7 +301,7 @@ test("an id that the server chose: any above 0, and only where the server chose"
   expect(normalise({ ...step, id: leaseId(7n) }, lease("7"), lease("8"))).toEqual(lease("7"));
 });
 
-test("a short lease that ended by itself: of those alone that are granted for no longer", () => {
+test("only the short leases may have expired before their revoke", () => {
   const { normalise } = named("a short lease that ended by itself");
   const revoke = (id: bigint): Step => ({ kind: "leaseRevoke", id: leaseId(id) });
   const revoked = granted({ kind: "leaseRevoke" });
@@ -316,20 +316,20 @@ test("a short lease that ended by itself: of those alone that are granted for no
 describe(batching.name, () => {
   const of = (revision: number, ...events: EventAnswer[]): WatchMessage => message({ revision, watchId: 2, events });
 
-  test("is one answer, whatever its revision", () => {
+  test("is merged into one response, whatever its revision", () => {
     const apart = [of(3, put("a", 3)), of(9, put("a", 4), put("b", 4), put("a", 5))];
     const whole = of(0, put("a", 3), put("a", 4), put("b", 4), put("a", 5));
     expect(batching.merge(apart)).toEqual([whole]);
     expect(batching.merge([of(5, ...whole.events)])).toEqual([whole]);
   });
 
-  test("what is no event stays, in its place", () => {
+  test("keeps messages without events in place", () => {
     const end = message({ watchId: 2, canceled: true, compactRevision: 5 });
     expect(batching.merge([of(3, put("a", 3)), end])).toEqual([of(0, put("a", 3)), end]);
     expect(batching.merge([])).toEqual([]);
   });
 
-  test("a revision in two answers, or stamped below its events, is an error", () => {
+  test("throws if a revision is split over two responses, or the header revision is below the events", () => {
     expect(() => batching.merge([of(3, put("a", 3)), of(3, put("b", 3))])).toThrow("two answers");
     expect(() => batching.merge([of(2, put("a", 3))])).toThrow("too low");
   });

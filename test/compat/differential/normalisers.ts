@@ -1,19 +1,19 @@
 /**
- * What may differ, one named normaliser each: what an older etcd does otherwise (rows of etcd-semantics 0.2; quorate
- * follows 3.6), what docs/reference/etcd-compatibility.md says, and what names a member or a moment. Each narrows the comparison by
- * that much and no more.
+ * The allowed differences, one named normaliser each: the behaviour of older etcd versions (rows of etcd-semantics 0.2;
+ * quorate follows 3.6), the differences in docs/reference/etcd-compatibility.md, and values that depend on the member
+ * or on timing. Each relaxes the comparison by exactly that much.
  *
  * CI compares with Debian's etcd-server, which is 3.4. So it needs the normalisers for releases before 3.6.
  *
- * The other rows of 0.2 do not show here: they are about users, the lack of a leader, the size of a log before a snapshot,
- * the command line, `/health`, and a call that 3.4 does not have.
+ * The other rows of 0.2 do not apply here: they are about users, the lack of a leader, the size of a log before a
+ * snapshot, the command line, `/health`, and a call that 3.4 does not have.
  */
 import { isDeepStrictEqual } from "node:util";
 import { ERRORS } from "../../../src/base/errors.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Answer, EventAnswer, OpAnswer, Refusal, Step, Watcher, WatchMessage } from "./answer.ts";
 
-/** Row "Gateway error JSON": 3.4's has a third field, the text once more; the code and the text are the same. */
+/** Row "Gateway error JSON": 3.4 repeats the message in a third field. The code and the message are the same. */
 export const gatewayError: { readonly name: string; read(json: unknown): Refusal | undefined } = {
   name: "gateway error JSON",
   read(json) {
@@ -28,7 +28,9 @@ export const gatewayError: { readonly name: string; read(json: unknown): Refusal
   },
 };
 
-/** How many revisions an answer holds, and what the store's was when it left, are moments. No revision may be in two. */
+/**
+ * The batching of revisions and the header revision depend on timing. A revision must not be split over two responses.
+ */
 export const batching: { readonly name: string; merge(told: readonly WatchMessage[]): WatchMessage[] } = {
   name: "events of several revisions in one answer",
   merge(told) {
@@ -54,16 +56,19 @@ export const batching: { readonly name: string; merge(told: readonly WatchMessag
   },
 };
 
-/** No program attaches keys to these, so it does not matter when they end: of leases of the shortest time. */
+/** Leases with the shortest TTL. No program attaches keys to them, so it does not matter when they expire. */
 export const SHORT_LEASES: readonly bigint[] = [101n, 102n];
-/** Both count from when they granted or renewed it, and neither waits for the other. */
+/** Each store counts from its own grant or renewal, so the remaining TTLs differ a little. */
 const TTL_APART_MAX = 5;
 
 export interface Normaliser {
   readonly name: string;
-  /** Whether etcd of this version (such as "3.4.23") does it. */
+  /** Whether the normaliser applies to this etcd version (such as "3.4.23"). */
   shows(version: string): boolean;
-  /** etcd's answer as a newer one would have put it, or the other member: quorate's, where that is all that differs. */
+  /**
+   * Returns etcd's response as a newer etcd or the other member would have sent it. That is quorate's response if
+   * nothing else differs.
+   */
   normalise(step: Step, etcd: Answer, quorate: Answer): Answer;
 }
 
@@ -74,8 +79,8 @@ export const NORMALISERS: readonly Normaliser[] = [
     name: "order of a transaction's checks",
     shows: (version) => isBefore(version, 3, 6),
     /**
-     * Before 3.6 the puts of the branches taken are checked first, each for its key before its lease, and the ranges
-     * after all of them. So two answers can differ in one of two ways, and only where the transaction holds both culprits.
+     * Before 3.6, etcd first checks the puts of the branches taken (key, then lease), and then the ranges. So the
+     * responses can differ in two ways, and only if the transaction contains both invalid operations.
      */
     normalise(request, etcd, quorate) {
       if (request.kind !== "txn" || etcd.kind !== "refused" || quorate.kind !== "refused") return etcd;
@@ -144,8 +149,8 @@ export const NORMALISERS: readonly Normaliser[] = [
     name: "change replaced within the compaction revision",
     shows: always,
     /**
-     * A transaction that changes a key twice, compacted at exactly its revision: etcd drops the first change, in its own
-     * time, so a watcher that begins there may or may not be told. A filter hides what took its place.
+     * If a transaction changes a key twice and is compacted at exactly its revision, etcd drops the first change
+     * asynchronously. A watcher that starts there may or may not receive it. A filter can hide the second change.
      */
     normalise(step, etcd, quorate) {
       return withDropped(step, etcd, quorate, ({ kv }, later, { filtered }) => {
@@ -156,7 +161,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   {
     name: "tombstone at the compaction revision",
     shows: (version) => isBefore(version, 3, 4, 34) || (version.startsWith("3.5.") && isBefore(version, 3, 5, 16)),
-    /** Row of that name: it is dropped in the same way. */
+    /** The row of the same name: the tombstone is dropped in the same way. */
     normalise(step, etcd, quorate) {
       return withDropped(step, etcd, quorate, ({ type }) => type === "delete");
     },
@@ -176,7 +181,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   {
     name: "order of a lease's keys",
     shows: always,
-    /** etcd's is none. */
+    /** etcd's order is unspecified. */
     normalise(_step, etcd) {
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseTimeToLive") return etcd;
       return { ...etcd, result: { ...etcd.result, keys: [...etcd.result.keys].sort() } };
@@ -185,7 +190,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   {
     name: "order of leases",
     shows: always,
-    /** etcd's is by deadline on the leader, else none. */
+    /** etcd orders by deadline on the leader. Elsewhere the order is unspecified. */
     normalise(_step, etcd) {
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseList") return etcd;
       const leases = [...etcd.result.leases].sort((a, b) => (BigInt(a) < BigInt(b) ? -1 : 1));
@@ -206,7 +211,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   {
     name: "a short lease that ended by itself",
     shows: always,
-    /** On a machine that stands still for seconds one of them may revoke it before the program does. */
+    /** If the machine is paused for seconds, the lease may expire in one store before the program revokes it. */
     normalise(request, etcd, quorate) {
       if (request.kind !== "leaseRevoke" || !SHORT_LEASES.includes(request.id)) return etcd;
       const isGone = (answer: Answer): boolean => answer.kind === "refused" && is(answer, "LEASE_NOT_FOUND");
@@ -215,7 +220,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
 ];
 
-/** Says nothing but this. */
+/** Whether the message has only these fields set. */
 function isPlain(message: WatchMessage, said: Partial<WatchMessage>): boolean {
   const nothing = { revision: 0, watchId: 0, created: false, canceled: false, compactRevision: 0, fragment: false };
   const expected = { ...nothing, cancelReason: "", ...said };
@@ -242,8 +247,8 @@ function withoutLeases<R extends OpAnswer>(op: RequestOp, answer: R): R {
 }
 
 /**
- * etcd's, and of the events at the compact revision those that it may have dropped and quorate still tells. `later` are
- * those of the same revision behind the event.
+ * etcd's response, plus the events at the compact revision that etcd may have dropped and quorate still sends. `later`
+ * holds the following events of the same revision.
  */
 function withDropped(
   step: Step,
@@ -260,7 +265,7 @@ function withDropped(
     const there = ours.events.filter(({ kv }) => kv.modRevision === watcher.compacted);
     const rest = [...theirs.events];
     const events: EventAnswer[] = [];
-    // In quorate's order, so that whatever else differs still does.
+    // Use quorate's order, so that any other difference remains.
     for (const event of ours.events) {
       if (isDeepStrictEqual(rest[0], event)) events.push(rest.shift()!);
       else if (there.includes(event) && mayDrop(event, there.slice(there.indexOf(event) + 1), watcher))
@@ -290,7 +295,7 @@ const hasPutCheck = (op: RequestOp): boolean => hasLease(op) || needsKey(op);
 const hasBothPutChecks = (op: RequestOp): boolean => hasLease(op) && needsKey(op);
 const hasRevision = (op: RequestOp): boolean => op.kind === "range" && (op.revision ?? 0) !== 0;
 
-/** Of both branches, and of the transactions within. */
+/** Yields the operations of both branches and of nested transactions. */
 export function* operations(txn: TxnRequest): Generator<RequestOp> {
   for (const op of [...txn.success, ...txn.failure]) {
     yield op;

@@ -1,4 +1,4 @@
-/** Two stores in step: asked the same, and held to the same answers. */
+/** Two stores in lockstep: they get the same requests and must return the same responses. */
 import { isDeepStrictEqual } from "node:util";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
@@ -9,7 +9,10 @@ import { batching, type Normaliser } from "./normalisers.ts";
 import { absolute, mapAnswer, mapRequest, mapStep, mapWatch, NOW, relative } from "./revisions.ts";
 import { inTurn, SideStream, sentinel } from "./watching.ts";
 
-/** They answered differently, or one of them not at all. The text shows the program up to there, as on a new store. */
+/**
+ * The stores responded differently, or one did not respond. The message shows the program so far, with the revisions of
+ * a new store.
+ */
 export class Difference extends Error {
   override readonly name = "Difference";
 }
@@ -22,7 +25,7 @@ export interface PairOptions {
   readonly etcd: Side;
   readonly quorate: Side;
   readonly normalisers: readonly Normaliser[];
-  /** Told of each answer on which both agree. */
+  /** Called with each response on which both agree. */
   readonly onAnswer: (step: Step, answer: Answer) => void;
 }
 
@@ -34,14 +37,14 @@ interface Both<T> {
 /** A watcher of the program's stream. */
 interface Watching extends Watcher {
   readonly request: WatchCreate;
-  /** It begins in what was compacted, so it ends at once; it has been told so. */
+  /** It started at a compacted revision, and has received its cancellation. */
   ended: boolean;
 }
 
 export class Pair implements AsyncDisposable {
   readonly #o: PairOptions;
   #steps: { readonly step: Step; readonly answer: Answer }[] = [];
-  /** The revision at which the program began, and the store's at present. Both as the stores count. */
+  /** The revision at which the program began, and the current one. Both are absolute. */
   #base = 1;
   #current = 1;
   #compacted = -1;
@@ -58,8 +61,8 @@ export class Pair implements AsyncDisposable {
   }
 
   /**
-   * Makes used stores look like new ones to the next program: empty, and all that was before out of its reach. A store
-   * never compacted before differs from these, so some programs need a new pair.
+   * Makes used stores look new to the next program: empty, with all history compacted. A store that was never compacted
+   * still differs, so some programs need a new pair.
    */
   async clear(): Promise<void> {
     this.#endStreams();
@@ -67,7 +70,7 @@ export class Pair implements AsyncDisposable {
     this.#base = 1;
     this.#isClearing = true;
     for (const id of [...this.#leases]) await this.#call({ kind: "leaseRevoke", id });
-    // The put lets the rest always have something to do, whatever was there.
+    // The put ensures that the following steps always have work to do.
     await this.#call(inTurn([{ kind: "put", key: ALL.key, value: EMPTY }], [{ kind: "deleteRange", ...ALL }]));
     await this.#call({ kind: "compact", revision: NOW, physical: true });
     this.#isClearing = false;
@@ -75,15 +78,15 @@ export class Pair implements AsyncDisposable {
     this.#steps = [];
   }
 
-  /** Throws `Difference` unless both answer alike. */
+  /** Throws `Difference` unless both respond alike. */
   async ask(request: CallRequest): Promise<void> {
-    // What a compaction takes from a watcher that has not been told of it yet is a matter of moments.
+    // Which undelivered events a compaction takes from a watcher depends on timing.
     if (request.kind === "compact") await this.look();
     this.#unseen = true;
     await this.#call(request);
   }
 
-  /** Grants a lease under an id that each chooses, and revokes it again: the ids are not the same. */
+  /** Grants a lease with a server-chosen id, and revokes it again because the two ids differ. */
   async grantUnnamed(ttl: number): Promise<void> {
     const grant: LeaseGrantRequest = { kind: "leaseGrant", ttl };
     const granted = await this.#both(grant, grant);
@@ -98,7 +101,7 @@ export class Pair implements AsyncDisposable {
     this.#agree(revoke, revoked.etcd, revoked.quorate);
   }
 
-  /** Asks the program's watch stream, which this opens if need be. */
+  /** Sends a request on the program's watch stream, and opens the stream if necessary. */
   async watch(request: WatchRequest): Promise<void> {
     if (request.kind === "create") this.#unseen = true;
     else await this.look();
@@ -123,11 +126,11 @@ export class Pair implements AsyncDisposable {
   }
 
   /**
-   * A watcher that begins below revision 0, on a stream of its own: an older etcd gives it an id, a newer one none, and the
-   * ids of those that came later would differ.
+   * Creates a watcher with a negative start revision, on a separate stream. An older etcd assigns it an id and a newer
+   * one does not, so later ids would differ.
    */
   async watchFromBelow(create: WatchCreate & { readonly startRevision: number }): Promise<void> {
-    // Where nothing was ever compacted, -1 is the compact revision, and 3.4 waits for what comes at such a revision.
+    // Before the first compaction the compact revision is -1, and 3.4 accepts a watch from there.
     const startRevision = this.#compacted < 0 ? Math.min(create.startRevision, -2) : create.startRevision;
     const request = { ...create, kind: "create", startRevision } as const;
     const step: Step = { kind: "watch", request, inStep: false };
@@ -145,7 +148,7 @@ export class Pair implements AsyncDisposable {
     this.#agree(step, { kind: "told", messages: told.etcd }, { kind: "told", messages: told.quorate });
   }
 
-  /** Compares what the watchers were told, once each has been told everything: nothing is waited for by time. */
+  /** Compares the watchers' events once each has received all of them. It does not rely on sleeps. */
   async look(): Promise<void> {
     if (!this.#unseen || this.#streams === undefined || this.#watching.size === 0) return;
     const watching = [...this.#watching.values()];
@@ -210,7 +213,7 @@ export class Pair implements AsyncDisposable {
 
   #absolute(revision: number): number {
     const at = absolute(revision, this.#base, this.#current);
-    // On a new store nothing happened at the revision at which a program begins; here it was cleared then.
+    // A new store has no event at the program's first revision. A reused one was cleared at that revision.
     return at === this.#base && this.#base > 1 && this.#compacted <= at ? at + 1 : at;
   }
 

@@ -1,6 +1,6 @@
 /**
- * Random programs. Few keys, few values and revisions near the current one, so that everything meets; at most a dozen
- * keys, for etcd sorts that many stably and leaves ties among more in any order.
+ * Generates random programs. They use few keys, few values and revisions near the current one, so that operations
+ * collide. There are at most a dozen keys, because etcd's sort is stable only up to that size.
  */
 import fc from "fast-check";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
@@ -24,12 +24,12 @@ export interface Operation {
 }
 
 export interface Program {
-  /** On new stores, never compacted; else on used ones that were cleared. */
+  /** Whether it runs on new, never compacted stores, or on reused ones that were cleared. */
   readonly fresh: boolean;
   readonly operations: readonly Operation[];
 }
 
-/** One request, one answer. */
+/** A unary request. */
 class Call implements Operation {
   readonly #request: CallRequest;
 
@@ -42,7 +42,7 @@ class Call implements Operation {
   }
 }
 
-/** A lease so short that it may end by itself if the program holds it: granted, and revoked at once. */
+/** A lease so short that it could expire during the program, so it is revoked right after the grant. */
 class ShortLease implements Operation {
   readonly #grant: LeaseRequest & { readonly kind: "leaseGrant" };
 
@@ -99,7 +99,10 @@ class Look implements Operation {
 }
 
 const MAX = Number.MAX_SAFE_INTEGER;
-/** The highest that quorate takes by every way: etcd's clients can name higher numbers, which are read as `MAX` and refused. */
+/**
+ * The highest id that every entry point of quorate accepts. etcd clients can send higher ones, which are read as `MAX`
+ * and rejected.
+ */
 const WATCH_ID_MAX = MAX - 1;
 
 /** Most requests leave most options out. */
@@ -161,7 +164,7 @@ const range: fc.Arbitrary<RangeRequest> = fc.record({
   maxCreateRevision: rarely(revision),
 });
 
-/** Of everything there is, mostly more than the limit. */
+/** A range over all keys, which usually exceed the limit. */
 const limitedRange: fc.Arbitrary<RangeRequest> = fc.record({
   kind: fc.constant("range"),
   key: fc.constant(bytes("\0")),
@@ -231,7 +234,7 @@ const txn: fc.Arbitrary<TxnRequest> = fc.letrec<{ txn: TxnRequest }>((tie) => {
   return { txn: fc.record({ kind: fc.constant("txn"), compare: compares, success: ops, failure: ops }) };
 }).txn;
 
-/** Only reads: such a transaction takes another way through the server. */
+/** A read-only transaction takes another path through the server. */
 const readOnlyTxn: fc.Arbitrary<TxnRequest> = fc.record({
   kind: fc.constant("txn"),
   compare: compares,
@@ -239,7 +242,7 @@ const readOnlyTxn: fc.Arbitrary<TxnRequest> = fc.record({
   failure: fc.array(range, { maxLength: 3 }),
 });
 
-/** Around the limit of 128 operations: a long list, and one within it that may hold what the outer leaves over. */
+/** Near the limit of 128 operations: a long list, and a nested one that may use the remainder. */
 const longTxn: fc.Arbitrary<TxnRequest> = fc
   .record({
     list: fc.constantFrom("compare" as const, "success" as const, "failure" as const),
@@ -260,8 +263,8 @@ const longTxn: fc.Arbitrary<TxnRequest> = fc
   });
 
 /**
- * One kind of request stops etcd, and etcd must survive to be compared with. So the programs leave out a wider class of
- * transactions. test/unit/kv/store.property.test.ts compares that class with a model.
+ * One kind of request crashes etcd, so the programs leave out a wider class of transactions.
+ * test/unit/kv/store.property.test.ts compares that class with a model.
  */
 function sparing(txn: TxnRequest): TxnRequest {
   return [...operations(txn)].some((op) => op.kind === "deleteRange") ? withoutKeeping(txn) : txn;
@@ -286,7 +289,7 @@ const leaseCall: fc.Arbitrary<LeaseRequest> = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant("leaseGrant"),
       ttl,
-      // 0 would have each choose one.
+      // With 0, each store would choose its own id.
       id: someLease.map((id) => (id === 0n ? leaseId(1n) : id)),
     }),
   },
@@ -309,7 +312,7 @@ const watchCreate: fc.Arbitrary<WatchCreate> = fc
   .record({
     key,
     rangeEnd: often(rangeEnd),
-    // Both filters at once leave nothing by which to tell that all was told.
+    // With both filters, no sentinel event could show that the watcher is synced.
     filter: fc.oneof({ weight: 3, arbitrary: fc.constant({}) }, fc.constantFrom({ noPut: true }, { noDelete: true })),
     prevKv: often(fc.boolean()),
     watchId: often(fc.constantFrom(0, 1, 2, 2, 7, 7, -3, WATCH_ID_MAX, -WATCH_ID_MAX)),
@@ -339,7 +342,7 @@ const watchStep: fc.Arbitrary<Operation> = fc.oneof(
     weight: 1,
     arbitrary: fc
       .record({ create: watchCreate, startRevision: fc.constantFrom(-1, -2, -MAX) })
-      // 3.4 looks at the range first, and later at the start.
+      // 3.4 validates the range first. Later versions validate the start revision first.
       .map(({ create, startRevision }) => new WatchFromBelow({ ...create, rangeEnd: undefined }, startRevision)),
   },
   { weight: 1, arbitrary: fc.constant(new Look()) },
@@ -377,12 +380,12 @@ const watchingStep: fc.Arbitrary<Operation> = fc.oneof(
   { weight: 1, arbitrary: watchFromCompacted },
 );
 
-/** Longer programs meet more, shorter ones shrink faster. */
+/** Longer programs cover more, shorter ones shrink faster. */
 export const programOf = (maxLength: number): fc.Arbitrary<Program> =>
   fc.record({
     // A new pair takes as long as hundreds of operations.
     fresh: fc.oneof({ weight: 99, arbitrary: fc.constant(false) }, { weight: 1, arbitrary: fc.constant(true) }),
-    // etcd looks for watchers that begin in the past only every 100 ms.
+    // etcd serves unsynced watchers only every 100 ms.
     operations: fc.oneof(
       { weight: 3, arbitrary: fc.array(callStep, { minLength: 1, maxLength, size: "max" }) },
       { weight: 1, arbitrary: fc.array(watchingStep, { minLength: 1, maxLength, size: "max" }) },

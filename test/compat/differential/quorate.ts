@@ -10,7 +10,7 @@ import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { type Answer, answerOf, type CallRequest, type Side, type WatchFeed, watchMessageOf } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 
-/** gRPC's numbers of what says that nothing happened. */
+/** The gRPC codes of the errors that mean "not applied". */
 const CODES: Partial<Record<Status, number>> = {
   INVALID_ARGUMENT: 3,
   NOT_FOUND: 5,
@@ -19,8 +19,8 @@ const CODES: Partial<Record<Status, number>> = {
 };
 
 /**
- * Calls go through the client. Watches go through the member's own channel below it: there stand the ids, the refusals and
- * the progress that etcd's clients see too.
+ * Calls go through the client. Watches use the member's channel below it, which exposes the ids, rejections and
+ * progress notifications that etcd clients see.
  */
 export class Quorate implements Side {
   readonly #server: Server;

@@ -1,17 +1,16 @@
 /**
- * Programs speak of revisions as on a store that was never written to: 1 is the revision at which they begin. Where they
- * run on a store that others used before, these are moved on the way in, and back in reports; so the smallest program that
- * shows a difference can be tried by hand on a new store.
+ * Programs use relative revisions: they begin at 1, as on a new store. On a reused store, revisions are shifted in
+ * requests and shifted back in reports. So a shrunk program can be tried by hand on a new store.
  */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import type { Answer, CallRequest, KvAnswer, OpAnswer, ResultAnswer, Step, WatchMessage } from "./answer.ts";
 
-/** Stands for the revision of the moment at which the request is sent; `NOW - 1` for the one before. */
+/** Stands for the current revision when the request is sent. `NOW - 1` is the one before. */
 export const NOW = 1_000_000;
 const NEAR = 1_000;
 
-/** A revision of a program as the store knows it. What is no revision yet (0, below 0, far above) stays. */
+/** Converts a program's revision to the store's. Special values (0, negative, far in the future) are unchanged. */
 export function absolute(revision: number, base: number, current: number): number {
   if (Math.abs(revision - NOW) <= NEAR) return Math.max(base, current + revision - NOW);
   return revision >= 1 && revision < NOW ? revision + base - 1 : revision;

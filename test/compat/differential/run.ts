@@ -1,4 +1,7 @@
-/** `npm run test:etcd -- [--operations N] [--through client|grpc|gateway] [--seed N [--path P]]`: the tests against a real etcd alone, in the length wanted. */
+/**
+ * `npm run test:etcd -- [--operations N] [--through client|grpc|gateway] [--seed N [--path P]]`: runs only the
+ * differential tests, at the given length.
+ */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../../scripts/arguments.ts";

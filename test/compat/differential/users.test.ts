@@ -1,6 +1,7 @@
 /**
- * Random programs with users, roles and permissions on quorate and on a real etcd, through the JSON gateway of both. Each call is made by
- * somebody: a stranger, somebody with a wrong token, or a user that has logged in. The answers must be the same, to the text of an error.
+ * Differential test of authentication and RBAC: random programs run on quorate and on a real etcd, through the JSON
+ * gateway. Each call is anonymous, has an invalid token, or comes from an authenticated user. The responses must be
+ * equal, including error messages.
  */
 import { Agent, request as httpRequest } from "node:http";
 import fc from "fast-check";
@@ -66,7 +67,7 @@ class Quorate implements Store {
 // --- programs ---
 
 interface Step {
-  /** A user's name; "" is a stranger, "?" somebody with a wrong token. */
+  /** A user name. "" is anonymous, and "?" has an invalid token. */
   readonly by: string;
   readonly path: string;
   readonly body: Json;
@@ -76,14 +77,17 @@ const seed = testSeed();
 const base64 = (text: string): string => Buffer.from(text, "latin1").toString("base64");
 
 const user = fc.constantFrom("root", "a", "b", "c");
-/** Nobody could switch users off again if `root` had no password. */
+/** Authentication could not be disabled again if `root` had no password. */
 const other = fc.constantFrom("a", "b", "c");
 const role = fc.constantFrom("root", "r", "s");
 const password = fc.constantFrom("x", "y", "");
 const key = fc.constantFrom("a", "b", "c", "d", "e").map(base64);
 const end = fc.constantFrom("", "b", "c", "e", "\0", "a\0").map(base64);
 const range = fc.record({ key, range_end: end });
-/** In an etcd, an older type of the same key and another end may stay in force. So each key has one end here. */
+/**
+ * In etcd, an older permission with the same key and another range end may stay in force. So each key has one range end
+ * here.
+ */
 const permission = fc
   .constantFrom(["a", ""], ["b", "d"], ["c", "\0"], ["d", "e"], ["\0", "\0"], ["e", "b"], ["", ""])
   .map(([from, to]) => ({ key: base64(from!), range_end: base64(to!) }));
@@ -104,7 +108,7 @@ const { txn } = fc.letrec<{ txn: Json; op: Json }>((tie) => ({
       range.map((one) => ({ ...one, target: "VERSION", result: "GREATER", version: "0" })),
       { maxLength: 1 },
     ),
-    // An empty one is answered to strangers by an etcd.
+    // etcd allows an empty transaction to anonymous callers.
     success: fc.array(tie("op"), { minLength: 1, maxLength: 2 }),
     failure: fc.array(tie("op"), { maxLength: 2 }),
   }),
@@ -184,7 +188,7 @@ const by = fc.oneof(
   { weight: 3, arbitrary: fc.constant("root") },
   { weight: 6, arbitrary: fc.constantFrom("a", "b", "c") },
 );
-/** A lease belongs to the user that it was granted to, which an etcd does not know. `root` may use each in both. */
+/** In quorate a lease belongs to its user, in etcd it does not. `root` may use every lease in both. */
 const grant = fc.record({
   by: fc.constant("root"),
   ...{ path: fc.constant("/v3/lease/grant") },
@@ -197,7 +201,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 
 const login = (name: string): Step => ({ by: "", path: "/v3/auth/authenticate", body: { name, password: "x" } });
 const stepOf = (path: string, body: Json): Step => ({ by: "root", path: `/v3/${path}`, body });
-/** Users with a role each, who have logged in. */
+/** Authenticated users with one role each. */
 const READY: readonly Step[] = [
   ...["root", "a", "b", "c"].map((name) => stepOf("auth/user/add", { name, password: "x" })),
   ...["r", "s"].map((name) => stepOf("auth/role/add", { name })),
@@ -231,12 +235,12 @@ class Pair implements AsyncDisposable {
     return comparable(path, answer);
   }
 
-  /** No users, no keys. Revisions go on, in step. */
+  /** Removes all users and keys. Revisions continue, equal in both stores. */
   async clear(): Promise<void> {
     for (const [side, store] of this.#stores.entries()) {
       const post = async (path: string, body: object): Promise<Json> =>
         JSON.parse(await store.post(path, body, { authorization: this.#tokens[side]!.get("root") ?? "" })) as Json;
-      // Whatever became of it, the user `root` has the role `root`, while users are on.
+      // While authentication is enabled, the user `root` always has the role `root`.
       for (const name of ["x", "y", ""]) {
         const { token } = await post("/v3/auth/authenticate", { name: "root", password: name });
         if (typeof token === "string") this.#tokens[side]!.set("root", token);
@@ -274,7 +278,7 @@ const binary = realEtcd();
 const PROGRAMS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? 4_000) / 40;
 
 test.skipIf(binary === undefined)(
-  `etcd answers programs with users as quorate does (needs etcd 3.5 or newer) (seed ${seed})`,
+  `authentication and RBAC behave as in etcd (needs etcd 3.5 or newer) (seed ${seed})`,
   async () => {
     await using pair = new Pair(await Etcd.start(binary!, ["--bcrypt-cost", "4"]), await Quorate.start());
     await fc.assert(

@@ -8,7 +8,7 @@ import { SideStream, sentinel } from "./watching.ts";
 
 const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...NO_NEWS, revision: 1, ...more });
 
-test("a request's answers are told from what watchers are told meanwhile", async () => {
+test("separates the responses to a request from concurrent watch events", async () => {
   await using quorate = await Quorate.start();
   const stream = new SideStream(await quorate.watch());
   expect(await stream.request({ kind: "cancel", watchId: 5 })).toEqual([]);
@@ -29,7 +29,7 @@ test("a request's answers are told from what watchers are told meanwhile", async
   stream.close();
 });
 
-test("whatever watchers filter, each is told of one revision", async () => {
+test("the sentinel reaches every watcher at one revision, whatever its filter", async () => {
   await using quorate = await Quorate.start();
   const stream = new SideStream(await quorate.watch());
   const watchers = [
@@ -50,14 +50,14 @@ test("whatever watchers filter, each is told of one revision", async () => {
   stream.close();
 });
 
-test("what is told to a watcher that is not there is an error", async () => {
+test("throws on a message for an unknown watcher", async () => {
   const mailbox = new Mailbox();
   const stream = new SideStream({ request() {}, next: () => mailbox.take(), close() {} });
   mailbox.put(message({ watchId: 4, canceled: true, compactRevision: 3 }));
   await expect(stream.request({ kind: "progress" })).rejects.toThrow("not there");
 });
 
-test("a stream that ended gives what came before its end, then why", async () => {
+test("a failed stream delivers its earlier messages, then the error", async () => {
   const mailbox = new Mailbox();
   mailbox.put(message({ watchId: 1 }));
   mailbox.fail(new Error("the stream ended"));

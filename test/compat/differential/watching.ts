@@ -1,11 +1,14 @@
-/** One side's watch stream during a program: answers to what is asked, and apart from these what each watcher is told. */
+/** One store's watch stream during a program. Separates the responses to requests from each watcher's events. */
 import { spanOf } from "../../../src/protocol/range.ts";
 import type { TxnRequest } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
 import { bytes } from "../../support/state.ts";
 import type { WatchFeed, WatchMessage } from "./answer.ts";
 
-/** A watcher that comes and goes behind each request: whatever that one is answered stands before. No program takes its id. */
+/**
+ * A watcher that is created and cancelled after each request, to mark the end of that request's responses. No program
+ * uses its id.
+ */
 const MARKER = 424_242;
 const MARKER_REQUESTS: readonly WatchRequest[] = [
   { kind: "create", key: bytes("no program writes this key"), watchId: MARKER },
@@ -14,16 +17,16 @@ const MARKER_REQUESTS: readonly WatchRequest[] = [
 
 export class SideStream {
   readonly #feed: WatchFeed;
-  /** Watchers that asked for progress. */
+  /** Watchers that requested progress notifications. */
   readonly #notified = new Set<number>();
-  /** What each watcher was told since the last look. */
+  /** Each watcher's messages since the last look. */
   readonly #told = new Map<number, WatchMessage[]>();
 
   constructor(feed: WatchFeed) {
     this.#feed = feed;
   }
 
-  /** What the request is answered: often one message, sometimes none. */
+  /** Returns the responses to the request: often one message, sometimes none. */
   async request(request: WatchRequest): Promise<WatchMessage[]> {
     for (const each of [request, ...MARKER_REQUESTS]) this.#feed.request(each);
     const answers: WatchMessage[] = [];
@@ -42,7 +45,7 @@ export class SideStream {
     }
   }
 
-  /** Waits until the watcher was told what the last message must hold; gives all that it was told since the last look. */
+  /** Waits for a message that satisfies `isLast`, and returns all of the watcher's messages since the last look. */
   async look(watchId: number, isLast: (message: WatchMessage) => boolean): Promise<WatchMessage[]> {
     for (;;) {
       const told = this.#told.get(watchId)!;
@@ -55,7 +58,7 @@ export class SideStream {
     }
   }
 
-  /** What it was told without being waited for. */
+  /** Returns the watcher's messages without waiting. */
   take(watchId: number): WatchMessage[] {
     const told = this.#told.get(watchId)!;
     this.#told.set(watchId, []);
@@ -66,10 +69,10 @@ export class SideStream {
     this.#feed.close();
   }
 
-  /** Sorts away what no request is answered with: events, and ends by compaction. */
+  /** Sets aside the messages that respond to no request: events, and cancellations by compaction. */
   #isNewLeader(message: WatchMessage): boolean {
     if (message.events.length === 0 && message.compactRevision === 0) {
-      // Progress comes when the member likes: etcd's after ten minutes, ours also before a compaction.
+      // Progress notifications can come at any time: etcd's after ten minutes, ours also before a compaction.
       return !message.created && !message.canceled && this.#notified.has(message.watchId);
     }
     const told = this.#told.get(message.watchId);
@@ -80,8 +83,8 @@ export class SideStream {
 }
 
 /**
- * Makes an event of each kind for every watcher, whatever it filters, at one revision: who was told of it has been told of
- * everything before.
+ * Produces a put and a delete event for every watcher, at one revision. A watcher that has received one of them has
+ * received everything before.
  */
 export function sentinel(watchers: readonly WatchCreate[]): TxnRequest {
   const keys = [...new Set(watchers.map(({ key, rangeEnd }) => spanOf(watchKey(key), rangeEnd).low))].map(bytes);
@@ -91,11 +94,14 @@ export function sentinel(watchers: readonly WatchCreate[]): TxnRequest {
   );
 }
 
-/** At one revision, though of the same keys: a later sibling may delete what an earlier one puts (etcd-semantics 2.5). */
+/**
+ * Runs the parts at one revision, even on the same keys: a later sibling may delete what an earlier one puts
+ * (etcd-semantics 2.5).
+ */
 export function inTurn(...parts: readonly TxnRequest["success"][]): TxnRequest {
   const all = (success: TxnRequest["success"]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
   return all(parts.map(all));
 }
 
-/** No key is the lowest one (etcd-semantics 4.2). */
+/** An empty key means the lowest key (etcd-semantics 4.2). */
 const watchKey = (key: Uint8Array): Uint8Array => (key.length === 0 ? Uint8Array.of(0) : key);

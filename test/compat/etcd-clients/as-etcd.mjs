@@ -1,8 +1,9 @@
 #!/usr/bin/env node
 /**
- * quorate's `server` behind etcd's flags, for test suites and tools that start an `etcd` binary themselves. Plain JavaScript in one
- * process, so that signals, exit codes and process ids are the member's own. A flag without a counterpart is named on stderr, once,
- * and has no effect. Flags of TLS without a counterpart are refused: a suite that asks for them must not pass without them.
+ * Runs quorate's `server` with etcd's flags, for test suites and tools that start an `etcd` binary. It is plain
+ * JavaScript in one process, so signals, exit codes and process ids are the member's own. An unsupported flag is
+ * reported once on stderr and ignored. Unsupported TLS flags are rejected, so that a suite that needs them cannot pass
+ * without them.
  */
 import { existsSync } from "node:fs";
 
@@ -37,12 +38,12 @@ const SAME = new Set([
   "watch-progress-notify-interval",
 ]);
 const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
-/** Flags that hold addresses: here each member listens on one, and dials and names its own protocol's scheme. */
+/** Address flags. A quorate member listens on one address each, and uses the URL scheme of its own protocol. */
 const ADDRESSES = /^(listen|advertise|initial-advertise)-(client|peer)-urls$/;
 
 /**
- * `simple`, or `jwt,pub-key=FILE,priv-key=FILE,ttl=5m`. Tokens of quorate need no key of their own. etcd's have an end only as JWTs: a simple
- * one lasts for as long as it is used.
+ * `simple`, or `jwt,pub-key=FILE,priv-key=FILE,ttl=5m`. quorate's tokens need no key. In etcd only JWTs have a fixed
+ * expiry: a simple token stays valid while it is used.
  */
 function authToken(value) {
   const [kind, ...pairs] = value.split(",");
@@ -63,7 +64,7 @@ const milliseconds = (duration) =>
   [...duration.matchAll(/([\d.]+)(ms|[smh])/g)].reduce((sum, [, count, unit]) => sum + count * UNIT_MS[unit], 0);
 const first = (list) => list.split(",")[0];
 
-/** `--flag value`, `--flag=value`, `--switch`, and `ETCD_FLAG` in the environment, which flags go before. */
+/** Reads `--flag value`, `--flag=value`, `--switch`, and `ETCD_FLAG` from the environment. Flags take precedence. */
 function readFlags(words, env) {
   const flags = new Map(
     Object.entries(env)
@@ -91,14 +92,14 @@ function translate(flags) {
     else if (!flag.startsWith("initial-cluster")) dropped.push(`--${flag}`);
   }
   const peers = flags.get("initial-cluster");
-  // Also for a member that joins: as with etcd, the others tell it who it is.
+  // Also for a joining member: as in etcd, it learns its id from its peers.
   if (peers !== undefined) given.push("--initial-cluster", peers.split(",").map(peerUrl).join());
-  // etcd forgets nothing by itself unless it is told to.
+  // etcd has no auto-compaction by default.
   if (!flags.has("auto-compaction-retention")) given.push("--auto-compaction-retention", "0");
   return { given, dropped };
 }
 
-/** Whoever started an `etcd` waits for etcd's words. */
+/** Prints etcd's ready message, which the caller waits for. */
 function announce() {
   const write = process.stdout.write.bind(process.stdout);
   process.stdout.write = (chunk, ...more) => {

@@ -1,7 +1,8 @@
 /**
- * Other people's clients, unmodified, on one member of quorate: each program prints what it prints on etcd 3.7.4 (`expected/`, written by
- * `npx tsx test/compat/etcd-clients/run.ts --etcd BINARY --record`). Where a tool is missing, or the registry of its packages does not answer, the program
- * is skipped by name; with `QUORATE_REQUIRE_CLIENTS=1` it fails. jetcd and Patroni run by `npx tsx test/compat/etcd-clients/run.ts` only.
+ * Unmodified third-party etcd clients against one quorate member. Each program must print the same as on etcd 3.7.4
+ * (`expected/`, written by `npx tsx test/compat/etcd-clients/run.ts --etcd BINARY --record`). A program is skipped if
+ * its tool is missing or its package registry is unreachable, or fails with `QUORATE_REQUIRE_CLIENTS=1`. jetcd and
+ * Patroni run only through `npx tsx test/compat/etcd-clients/run.ts`.
  */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";

@@ -1,7 +1,9 @@
 /**
- * `npx tsx test/compat/etcd-clients/control-plane.ts [--etcd BINARY]`: Kubernetes' API server, controller manager and scheduler begin on a real etcd. Then
- * `quorate mirror` copies it to three members while programs create objects, and the control plane goes on there. Each of the three is killed
- * once. Prints the longest time without a new object, and fails if an object or a pod is lost. Needs Go. The first build takes about 20 minutes.
+ * `npx tsx test/compat/etcd-clients/control-plane.ts [--etcd BINARY]`: live migration of a Kubernetes control plane.
+ * The API server, controller manager and scheduler start on a real etcd. `quorate mirror` copies it to three members
+ * while clients create objects, and the control plane switches over. Each member is then killed once. Prints the
+ * longest time without a new object, and fails if an object or a pod is lost. Needs Go. The first build takes about 20
+ * minutes.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
@@ -60,7 +62,7 @@ function start(name: string, command: string, words: readonly string[]): ChildPr
   return child;
 }
 
-/** Nobody plays the nodes: the scheduler gives each pod its node, and there it stays "Pending". */
+/** There are no kubelets: the scheduler assigns each pod to a node, where it stays "Pending". */
 class ControlPlane {
   readonly #parts: ChildProcess[] = [];
 
@@ -104,7 +106,7 @@ async function until(what: string, isSo: () => Promise<boolean>): Promise<void> 
 }
 
 const agent = new Agent({ keepAlive: true });
-/** Resolves with the status, and reads the answer line by line. */
+/** Resolves with the HTTP status, and reads the response line by line. */
 function ask(method: string, path: string, body?: object, onLine: (line: string) => void = () => {}): Promise<number> {
   return new Promise((resolve, reject) => {
     const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
@@ -114,7 +116,7 @@ function ask(method: string, path: string, body?: object, onLine: (line: string)
     asked.on("response", (response) => {
       const lines = createInterface({ input: response });
       lines.on("line", onLine);
-      // Node.js hands on what happens to the response, but its types do not say so.
+      // readline forwards the response's errors, but its types do not say so.
       (lines as NodeJS.EventEmitter).on("error", reject);
       lines.on("close", () => resolve(response.statusCode!));
     });
@@ -143,7 +145,7 @@ async function must(method: string, path: string, body: object): Promise<void> {
   if (status >= 300) throw new Error(`${method} ${path}: ${status}`);
 }
 
-/** A deployment gets this many pods, and each pod a node. */
+/** Scales the deployment, and waits until each pod has a node. */
 async function grow(replicas: number): Promise<void> {
   const body = { spec: { replicas } };
   await until("the deployment has changed", async () => (await ask("PATCH", `${DEPLOYMENTS}/shop`, body)) < 300);
@@ -155,7 +157,7 @@ async function grow(replicas: number): Promise<void> {
 
 const created = new Set<string>();
 let [refused, longest] = [0, 0];
-/** Programs create objects until `done` is. */
+/** Creates objects concurrently until `done` resolves. */
 async function write(series: string, done: () => Promise<void>): Promise<void> {
   let [isOver, lastAt] = [false, Date.now()];
   const writers = Array.from({ length: WRITERS }, async (_, writer) => {

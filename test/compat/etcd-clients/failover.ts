@@ -1,8 +1,8 @@
 /**
- * `npx tsx test/compat/etcd-clients/failover.ts [--rounds N] [--user] [--etcd BINARY]`: etcd's Go client writes and watches on three members while each of them is killed
- * in turn, then two of the three, one after the other, and then all restart one by one. No acknowledged write may be lost, no write done
- * twice, no event lost or repeated. With `--user` it has to log in.
- * Needs Go.
+ * `npx tsx test/compat/etcd-clients/failover.ts [--rounds N] [--user] [--etcd BINARY]`: failover with etcd's Go client.
+ * It writes and watches on three members while each is killed in turn, then two of the three, and then during a rolling
+ * restart. No acknowledged write may be lost or applied twice, and no event lost or duplicated. With `--user` it
+ * authenticates. Needs Go.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -19,7 +19,7 @@ const { values } = flags({
     etcd: { type: "string", default: QUORATE },
   },
 });
-/** For clients to notice and go on elsewhere. */
+/** Time for clients to notice and fail over. */
 const PAUSE_MS = 2_000;
 
 const program = buildGo("failover");

@@ -1,4 +1,4 @@
-/** The conformance suite h2spec on the listener of the client port. Without Go, or without its registry, it is skipped by name. */
+/** The HTTP/2 conformance suite h2spec against the client port. Skipped without Go or its module registry. */
 import { execFile } from "node:child_process";
 import { expect, onTestFinished, test } from "vitest";
 import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";

@@ -1,6 +1,7 @@
 /**
- * `npx tsx test/compat/etcd-clients/logins.ts [--only NAME,...] [--etcd BINARY]`: clients log in once and then write, while each of three members is killed
- * and started again, the leader among them. The login must last. For Go there is `failover.ts --user`.
+ * `npx tsx test/compat/etcd-clients/logins.ts [--only NAME,...] [--etcd BINARY]`: clients authenticate once and then
+ * write while each of three members, including the leader, is killed and restarted. Their tokens must stay valid. For
+ * Go, use `failover.ts --user`.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -1,7 +1,8 @@
 /**
- * `npx tsx test/compat/etcd-clients/run.ts [--only NAME,...] [--user] [--node 22,24,26] [--etcd BINARY [--record]]`: every client's program on quorate, or on another
- * binary that takes etcd's flags. With `--user` users are on, and each program logs in. `--node` runs members, programs and the door's own tests on other releases of Node.js, one after the
- * other. `--record` writes down what the program printed: do that with a real etcd only.
+ * `npx tsx test/compat/etcd-clients/run.ts [--only NAME,...] [--user] [--node 22,24,26] [--etcd BINARY [--record]]`:
+ * runs every client's program on quorate, or on another binary that takes etcd's flags. `--user` enables
+ * authentication. `--node` runs the members, the programs and the unit tests of the etcd v3 API on each given Node.js
+ * release. `--record` saves the output as expected: use it only with a real etcd.
  */
 import { spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -12,7 +13,7 @@ import { QUORATE } from "../../support/etcd-cluster.ts";
 import { expectedFile, hasTool, nodeOf, PROGRAMS, transcript } from "../../support/etcd-programs.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
-/** The tests of what only etcd's clients use. */
+/** The unit tests of the code that only etcd clients use. */
 const OF_THE_DOOR = ["test/unit/transport/http2", "test/unit/transport/hpack", "test/unit/transport/one-port"].concat(
   ["grpc", "gateway", "etcd-door"].map((name) => `test/unit/server/${name}`),
 );

@@ -18,16 +18,16 @@ import { QUORATE } from "../../support/etcd-cluster.ts";
 
 interface Suite {
   readonly run: string;
-  /** quorate has no second port for HTTP. Deeper levels stand last: Go ignores what follows them. */
+  /** quorate has no separate HTTP port. Patterns for subtests come last, because Go ignores what follows them. */
   readonly skip: string;
-  /** What may fail, with the reason. */
+  /** The tests that may fail, with the reason. */
   readonly expected: Readonly<Record<string, string>>;
 }
 
 const SUITES: Readonly<Record<string, Suite>> = {
   common: {
     run: ".",
-    // `TestAuthority` reads what Go's HTTP/2 library logs when it is told to.
+    // `TestAuthority` reads the debug log of Go's HTTP/2 library.
     skip: "^TestAuthority",
     expected: {
       TestAlarm: "waits for the alarm that it disarms; a member releases it by itself as soon as it has space again",
@@ -37,8 +37,8 @@ const SUITES: Readonly<Record<string, Suite>> = {
       TestMemberRemove: "as TestMemberAdd",
     },
   },
-  // What is about clients. The rest is about etcd's files, its log, upgrades and failpoints. Its partition blocks one direction of dialling,
-  // which does not part members that talk both ways on one connection.
+  // Only the client tests. The rest cover etcd's files, log, upgrades and failpoints. etcd's network partition blocks
+  // one dial direction, which does not separate members that share one connection for both directions.
   e2e: {
     run: [
       "^TestCurl|^TestCtlV3(Put|Get|Del|Lease|Lock|Elect|Watch|Member|MoveLeader|MakeMirror|ConsistentMember|Version|Dial)",

@@ -1,4 +1,4 @@
-/** `quorate/client` as browsers, Deno and Bun get it: the file of the build. */
+/** The built bundle of `quorate/client`, in browsers, Deno and Bun. */
 import { spawn } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -17,7 +17,7 @@ import { binaryOf } from "../../support/registry.ts";
 const FILE = join(built(), "client.mjs");
 const GZIP_MAX = 55_000;
 
-test("the file has at most 55 KB, compressed", () => {
+test("the bundle is at most 55 KB gzipped", () => {
   expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
 });
 
@@ -27,7 +27,7 @@ function namesOf(file: string): string[] {
   return [...lists].flatMap(([, list]) => list!.match(/\w+(?=\s*(,|$))/g) ?? []).toSorted();
 }
 
-test("it exports what the package exports, without members, files and certificates", () => {
+test("the bundle has the package's exports, except those for members, files and certificates", () => {
   const onNode = [
     ...["Node", "NodeOptions", "MemberTls", "ClientTls", "ServerOptions", "UiMode", "StaticMember", "RestoredMember"],
     ...[
@@ -63,7 +63,7 @@ async function open(url: string): Promise<Page> {
   return page;
 }
 
-/** Lines of a program, and a way to wait for one. */
+/** Collects the output lines of a process, and waits for a given one. */
 class Output {
   readonly lines: string[] = [];
   #waiting: (() => void)[] = [];
@@ -80,7 +80,7 @@ class Output {
   }
 }
 
-/** A folder in which the example finds its package. */
+/** A project directory in which the example resolves the package. */
 function project(endpoint: string): string {
   const dir = temporaryDir();
   mkdirSync(join(dir, "node_modules"));
@@ -91,12 +91,12 @@ function project(endpoint: string): string {
   return dir;
 }
 
-/** Starts the example, in a page too. */
+/** The code that starts the example, also in a browser. */
 const visit = (name: string, endpoint: string): string =>
   `Object.assign(globalThis, { QUORATE_ENDPOINTS: "${endpoint}", VISITOR: "${name}" }); void import("./anywhere.js");`;
 
-describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
-  test("a page, a program on Deno and one on Bun share a lock, a configuration, and see each other", {
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
+  test("a browser, Deno and Bun share a lock and a configuration, and discover each other", {
     timeout: 600_000,
   }, async () => {
     const url = await site();
@@ -138,7 +138,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     }
   });
 
-  test("a watch goes on after the browser stood still while the member restarted", async () => {
+  test("a watch resumes after the member restarted while the browser was paused", async () => {
     const url = await site();
     const dir = temporaryDir();
     const node = await openNode({ dir, allowedOrigins: [url] });
@@ -164,7 +164,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(shown.lines).toEqual(["watching", "jobs/1", "jobs/2", "jobs/3", "jobs/4"]);
   });
 
-  test("a page that a member does not allow learns why", async () => {
+  test("a page from a disallowed origin gets the reason", async () => {
     const node = await openNode();
     const page = await open(await site());
     const failure = await page.evaluate(`import("./client.mjs").then(async ({ connect }) => {

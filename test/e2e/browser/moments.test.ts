@@ -1,4 +1,4 @@
-/** When a change was made. The members remember which revision they had at which time. */
+/** Maps revisions to times, from the members' samples of their revision. */
 import { afterEach, expect, test, vi } from "vitest";
 import { appendSamples, revisionAt, timeOf } from "../../../src/ui/revision-times.ts";
 
@@ -12,7 +12,7 @@ const MOMENTS = [
   { time: at(15, 40), revision: 40 },
 ];
 
-test("a change has the time of the first moment that knows it, unless nobody looked for long", () => {
+test("a revision gets the time of the first sample that includes it, unless the samples have a long gap", () => {
   const times = [5, 10, 11, 20, 21, 30, 31, 40, 41].map((revision) => timeOf(MOMENTS, revision));
   const [about9, about10] = ["about 15:09", "about 15:10"];
   expect(times).toEqual([
@@ -29,14 +29,14 @@ test("a change has the time of the first moment that knows it, unless nobody loo
   expect(timeOf([], 7)).toBe("");
 });
 
-test("a time leads to what the store had then", () => {
+test("a time maps to the revision that the store had then", () => {
   vi.useFakeTimers({ now: at(15, 45) });
   const revisions = ["15:09", "15:10", "15:11", "15:44", "14:00", "15:50"].map((clock) => revisionAt(MOMENTS, clock));
-  // Nobody remembers 14:00, and 15:50 was yesterday.
+  // There is no sample as old as 14:00, and 15:50 means yesterday.
   expect(revisions).toEqual([20, 20, 30, 40, 10, 10]);
 });
 
-test("while nothing changes, only the first and the last moment are kept", () => {
+test("keeps only the first and the last sample of a period without changes", () => {
   const quiet = Array.from({ length: 9 }, (_, i) => ({ time: at(16, i), revision: 50 }));
   expect(appendSamples(MOMENTS, quiet)).toEqual([...MOMENTS, quiet[0], quiet[8]]);
   expect(appendSamples(MOMENTS, [{ time: at(15, 0), revision: 1 }])).toEqual(MOMENTS);

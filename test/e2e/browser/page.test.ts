@@ -1,4 +1,7 @@
-/** The member's web page in a real browser, against a real cluster of three. test/unit/server/page.test.ts has what needs no browser. */
+/**
+ * The web UI in a real browser, against a real cluster of three. test/unit/server/page.test.ts has the tests that need
+ * no browser.
+ */
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import axe from "axe-core";
@@ -32,10 +35,10 @@ async function member(): Promise<{ readonly node: Node; readonly client: Client 
   return { node, client: node.client() };
 }
 
-/** The part Changes shows each change from now on. */
+/** Waits until the Changes view is watching. */
 const isLive = (page: Page) => page.getByText("live", { exact: true }).waitFor();
 
-/** Fails the test if the page breaks its own policy, or throws. */
+/** Fails the test if the web UI violates its content security policy, or throws. */
 async function open(member: Served, part: string, options?: BrowserContextOptions, first = ""): Promise<Page> {
   const page = await browser.page(options);
   await page.addInitScript(first);
@@ -48,7 +51,7 @@ async function open(member: Served, part: string, options?: BrowserContextOption
   return page;
 }
 
-describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none)", () => {
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
   describe("with a million keys on a cluster of three", () => {
     let cluster: FilledCluster;
     let client: Client;
@@ -56,7 +59,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       const { member } = (await client.stats()).members.find(({ now }) => now?.isLeader === 1)!;
       return cluster.members.find(({ name }) => name === member.name)!;
     };
-    /** For a page that asks only at once, because the time of its next question never comes. */
+    /** Disables polling, so that the web UI sends only its immediate requests. */
     const NO_TIMERS = "const after = setTimeout; setTimeout = (f, ms) => (ms >= 2000 ? 0 : after(f, ms))";
     beforeAll(async () => {
       cluster = await FilledCluster.start();
@@ -87,9 +90,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByRole("treeitem", { name: "123", exact: true, selected: true }).waitFor();
     });
 
-    test("the tree draws only rows in sight, and an idle one asks only whether something has changed", async () => {
+    test("the tree renders only visible rows, and when idle polls only for changes", async () => {
       const page = await browser.page();
-      // The timer of the next question waits until the test runs it.
+      // The test fires the polling timer by hand.
       await page.addInitScript(`const [after, never] = [setTimeout, clearTimeout];
         setTimeout = (f, ms) => (ms === 5000 ? ((next = f), -1) : after(f, ms));
         clearTimeout = (id) => (id === -1 ? (next = undefined) : never(id));`);
@@ -109,16 +112,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
         await page.evaluate("{ const f = next; next = undefined; f(); }");
       }
       await page.waitForFunction("next !== undefined");
-      // Two questions each time, and pings. To read the open folders again would take four more.
+      // Two requests per poll, plus pings. Reloading the open folders would take four more.
       expect(sent - before).toBeLessThan(35);
       const asked = cpuSeconds(cluster.members[0]!.process.pid!);
       await using one = await connect({ endpoints: cluster.members[0]!.clientUrl });
       for (let i = 0; i < 5; i++) await one.get("", { prefix: true, countOnly: true, serializable: true });
-      // No question makes the member look at all keys, as it must to count them.
+      // No request makes the member scan all keys, as counting them does.
       expect(asked - begun).toBeLessThan(cpuSeconds(cluster.members[0]!.process.pid!) - asked);
     });
 
-    test("nobody overwrites what somebody else has written meanwhile", async () => {
+    test("saving an edit does not overwrite a concurrent write", async () => {
       await client.put("shop/price", "1");
       const page = await open(cluster.members[0]!, "keys/shop/price");
       await page.getByRole("button", { name: "Edit" }).click();
@@ -133,13 +136,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       expect((await client.get("shop/price")).kvs[0]!.text()).toBe("mine");
     });
 
-    test("a deleted key is found in the store as it was, and put back", async () => {
+    test("a deleted key can be found at an earlier revision and restored", async () => {
       await client.put("lost/key", "precious");
       await client.delete("lost/key");
       const page = await open(cluster.members[0]!, "keys/lost/");
       await page.getByText("This key does not exist.").waitFor();
       await page.getByRole("button", { name: "Previous revision" }).click();
-      // The address has the revision.
+      // The URL holds the revision.
       await page.reload();
       await page.getByRole("treeitem", { name: "key" }).click();
       await page.getByRole("region", { name: "Value" }).getByRole("button", { name: "Restore" }).click();
@@ -148,7 +151,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       expect((await client.get("lost/key")).kvs[0]!.text()).toBe("precious");
     });
 
-    test("it shows who has a lock, and who waits", async () => {
+    test("shows the holder and the waiters of a lock", async () => {
       const over = new AbortController();
       onTestFinished(() => over.abort());
       await acquireLock(client, "jobs/nightly");
@@ -160,7 +163,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByText(/^since (about|before) \d\d:\d\d, fencing token/).waitFor();
     });
 
-    test("a key is found by any part of its name, in small answers", async () => {
+    test("searches keys by substring, with small responses", async () => {
       const page = await browser.page();
       const sizes: number[] = [];
       page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => void sizes.push(payload.length)));
@@ -170,20 +173,20 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByText("Showing the first 100 matches.").waitFor();
       await page.getByText("version 1").waitFor();
       expect(Math.max(...sizes)).toBeLessThan(100_000);
-      // A colleague who opens the same address sees the same.
+      // The URL can be shared: it opens the same view.
       const other = await browser.page();
       await other.goto(page.url());
       await other.getByRole("treeitem", { name: "sensors/042/107", selected: true }).waitFor();
     });
 
-    test("what has changed since a time is found and put back", async () => {
+    test("finds and reverts the changes since a given time", async () => {
       // The members take their first sample ten seconds after their start.
       const samples = async () => (await client.stats({ pastMs: 3_600_000 })).members.flatMap(({ samples }) => samples);
       await expect.poll(samples, { timeout: 30_000, interval: 500 }).not.toEqual([]);
       await client.put("fees/card", "2 %");
       await client.put("fees/card", "20 %");
       const page = await open(cluster.members[0]!, "changes?find=fees/");
-      // The members remember only the last hour, so this is the first moment that they know.
+      // The members keep only the last hour, so this selects their oldest sample.
       const longAgo = new Date(Date.now() + 120_000).toTimeString().slice(0, 5);
       await page.getByLabel("since").fill(longAgo);
       await page
@@ -199,7 +202,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByText(/^Revision [\d,]+, (about|before) \d\d:\d\d\./).waitFor();
     });
 
-    test("it shows the leader, and the next one as soon as the members have elected it", async () => {
+    test("shows the leader, and the new one right after an election", async () => {
       const { members } = cluster;
       const leader = await leaderNow();
       const [one, other] = members.filter((member) => member !== leader);
@@ -214,7 +217,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByRole("img", { name: "unreachable" }).waitFor();
     });
 
-    test("without a majority, it says that nobody can write, and shows what its member has", async () => {
+    test("without a quorum, reports that writes are unavailable and shows the member's local data", async () => {
       const { members } = cluster;
       const isUp = ({ process: { exitCode, signalCode } }: (typeof members)[number]) =>
         exitCode === null && signalCode === null;
@@ -228,7 +231,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
       await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
       await keys.getByRole("treeitem", { name: "last", selected: true }).waitFor();
       await isLive(changes);
-      // This page has no connection while the majority is lost.
+      // This tab is disconnected while the quorum is lost.
       const away = await browser.page();
       await away.addInitScript(NO_TIMERS);
       let back!: () => void;
@@ -260,16 +263,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     });
   });
 
-  test("the first picture does not wait for the script", async () => {
+  test("the first paint does not wait for the script", async () => {
     const { node } = await member();
     const page = await open(node, "cluster", { javaScriptEnabled: false });
     await page.getByText("quorate").waitFor();
     await page.getByText("Connecting …").waitFor();
   });
 
-  test("the charts go on with each answer, without the samples that the members keep", async () => {
+  test("the charts advance with each response, without the members' stored samples", async () => {
     const { node } = await member();
-    // The timer of the next question waits until the test runs it.
+    // The test fires the polling timer by hand.
     const page = await open(
       node,
       "cluster",
@@ -286,7 +289,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect((await line.getAttribute("d"))!.match(/L/g)!.length).toBeGreaterThan(2);
   });
 
-  test("keys and values full of markup are text", async () => {
+  test("renders markup in keys and values as text", async () => {
     const { node, client } = await member();
     const markup = "<img src=x onerror=alert(1)>";
     await client.put(`evil/${markup}`, markup);
@@ -301,7 +304,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.locator("img, main script").count()).toBe(0);
   });
 
-  test("the part Changes begins with the last changes, as far as the store has them", async () => {
+  test("the Changes view starts with the latest changes that the store still has", async () => {
     const { node, client } = await member();
     const revisions: number[] = [];
     for (let i = 1; i <= 150; i++) revisions.push((await client.put(`a/${i}`, `${i}`)).header.revision);
@@ -324,13 +327,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     };
     await find("other");
     await page.getByText("To see older ones, choose a time.").waitFor();
-    // Among many other changes, it looks further back for those of the chosen keys.
+    // If other keys have many changes, it searches further back for the matching ones.
     for (let i = 0; i < 110; i++) await client.put("noise", "1");
     await find("b");
     await expect.poll(names).toEqual(["b"]);
   });
 
-  test("changes are announced only once none can be missed", async () => {
+  test('the Changes view says "live" only once no change can be missed', async () => {
     const { node, client } = await member();
     const page = await browser.page();
     const held: (() => void)[] = [];
@@ -352,7 +355,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("link", { name: "a", exact: true }).waitFor();
   });
 
-  test("a new filter also fits the changes that are there already", async () => {
+  test("a new filter also applies to the changes already shown", async () => {
     const { node, client } = await member();
     const page = await open(node, "changes");
     await isLive(page);
@@ -366,7 +369,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("link", { name: "shop/price", exact: true }).waitFor();
   });
 
-  test("secrets are hidden until somebody asks, and are saved as they are", async () => {
+  test("secrets are masked until revealed, and saved unmasked", async () => {
     const { node, client } = await member();
     await client.put("shop/config", '{"apiKey":"sk_live_1","limit":1}');
     await client.put("shop/config", '{"apiKey":"sk_live_2","limit":2}');
@@ -382,7 +385,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.getByRole("textbox", { name: "New value" }).inputValue()).toContain("sk_live_2");
   });
 
-  test("each key of a folder can be reached, also behind the first thousand", async () => {
+  test("every key of a folder is reachable, also after the first thousand", async () => {
     const { node, client } = await member();
     for (let i = 1_000; i < 2_200; i += 100) {
       const puts = Array.from({ length: 100 }, (_, n) => op.put(`list/${i + n}`, ""));
@@ -402,7 +405,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("treeitem", { name: "2199" }).waitFor();
   });
 
-  test("a long history comes in parts", async () => {
+  test("a long history is paginated", async () => {
     const { node, client } = await member();
     for (let i = 1; i <= 25; i++) await client.put("counter", `line\n${i}`);
     const page = await open(node, "keys/counter");
@@ -439,7 +442,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("values hidden").waitFor();
   });
 
-  test("of a deleted key with a long history, the page reads only what it shows", async () => {
+  test("reads only the visible part of a deleted key's long history", async () => {
     const { node, client } = await member();
     await Promise.all(Array.from({ length: 300 }, (_, i) => client.put("counter", `${i}`.padEnd(1_000))));
     await client.delete("counter");
@@ -453,7 +456,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(size).toBeLessThan(100_000);
     await changes.getByRole("button", { name: "Show older changes" }).click();
     await changes.getByText("version 285", { exact: true }).waitFor();
-    // It is there again.
+    // Recreate the key.
     await client.put("counter", "1");
     size = 0;
     await page.reload();
@@ -462,7 +465,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(size).toBeLessThan(100_000);
   });
 
-  test("a long value is edited as a file", async () => {
+  test("a large value is edited as a file", async () => {
     const { node, client } = await member();
     const features = Array.from({ length: 15_500 }, (_, n) => [n, { on: true, share: 1, url: "https://example.org" }]);
     const value = JSON.stringify(Object.fromEntries(features));
@@ -485,7 +488,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect((await client.get("shop/features")).kvs[0]!.text()).toBe(`${value}\n`);
   });
 
-  test("once the cluster has users, the page asks who is there", async () => {
+  test("asks for credentials once authentication is enabled", async () => {
     const { node, client } = await member();
     await client.put("shop/price", "1");
     await client.request({ kind: "userAdd", name: "root", password: "secret" });
@@ -501,7 +504,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     );
   });
 
-  test("a user sees who it is and what it may read, and is offered only what it may do", async () => {
+  test("shows the user's name and readable keys, and offers only permitted actions", async () => {
     const { node, client } = await member();
     for (const key of ["shop/price", "limits/price", "hidden"]) await client.put(key, "1");
     await acquireLock(client, "shop/lock");
@@ -542,7 +545,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByLabel("Password").waitFor();
   });
 
-  test("a stranger's page can neither speak to the member, nor show its page in a frame, nor take its name", async () => {
+  test("a page from another origin cannot call the member, frame its web UI, or impersonate its host name", async () => {
     const { node } = await member();
     const site = createServer((_, response) => {
       response.setHeader("content-type", "text/html").end(`<iframe src="${addressOf(node)}"></iframe>`);
@@ -560,7 +563,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect((await page.goto(`http://stranger.example:${port}/ui/`))?.status()).toBe(403);
   });
 
-  test("what is gone of a folder is put back, and the rest stays as it is", async () => {
+  test("restores the deleted keys of a folder and leaves the others unchanged", async () => {
     const { node, client } = await member();
     const keys = Array.from({ length: 150 }, (_, i) => `shop/carts/${i}`);
     await Promise.all(keys.map((key) => client.put(key, "full")));
@@ -578,7 +581,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     const news = page.getByText("149 keys restored. Showing the current revision.");
     await news.waitFor();
     await page.getByRole("treeitem", { name: "carts/ 150", selected: true }).waitFor();
-    // People without a mouse go on from here.
+    // Keyboard users continue from here.
     expect(await page.evaluate("document.activeElement.type")).toBe("range");
     const header = (await page.getByRole("banner").boundingBox())!;
     expect((await news.boundingBox())!.y).toBeGreaterThan(header.height);
@@ -588,7 +591,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     );
   });
 
-  test("keys with large or hostile names are put back too", async () => {
+  test("restores keys with large or hostile names", async () => {
     const { node, client } = await member();
     const names = Array.from({ length: 60 }, (_, i) => `bag/${i}${"x".repeat(15_000)}`);
     const keys = [...names.map(encodeUtf8), Uint8Array.of(...encodeUtf8("bag/"), ...Array(20).fill(0xff), 1)];
@@ -606,7 +609,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     );
   });
 
-  test("long values are put back too", async () => {
+  test("restores large values", async () => {
     const { node, client } = await member();
     const value = new Uint8Array(1_000_000);
     for (let i = 0; i < 30; i++) await client.put(`bag/${i}`, value);
@@ -619,7 +622,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByText("30 keys restored.").waitFor();
   });
 
-  test("after an error, the page says how many keys are back", async () => {
+  test("reports how many keys were restored before an error", async () => {
     const { node, client } = await member();
     const keys = Array.from({ length: 150 }, (_, i) => `bag/${1_000 + i}`);
     await client
@@ -653,13 +656,13 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("button", { name: "Restore 150 keys" }).click();
     await page.getByText("permission denied").waitFor();
     await page.getByText("100 keys restored.").waitFor();
-    // That was true before.
+    // That count is stale.
     expect(await page.getByText("150 of 150 keys were deleted").count()).toBe(0);
     await page.getByRole("button", { name: "Find deleted keys" }).click();
     await page.getByText("50 of 150 keys were deleted.").waitFor();
   });
 
-  test("what somebody writes is still there after a long time in another tab", async () => {
+  test("an unsaved edit survives a long time in a background tab", async () => {
     const { node, client } = await member();
     await client.put("shop/price", "1");
     const page = await browser.page();
@@ -683,7 +686,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     expect(await page.getByRole("alert").count()).toBe(1);
   });
 
-  test("a page that stays open shows the new store if the cluster begins again without its data", async () => {
+  test("an open tab shows the new store after the cluster is recreated without its data", async () => {
     const { node, client } = await member();
     await client.put("old", "1");
     const page = await open(node, "keys");
@@ -715,7 +718,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
 
     await page.goto(`${ui.stdout.trim()}#/keys/shop/price`);
     await page.getByText("version 3").first().waitFor();
-    // Its history, although an etcd has no cheap way to watch the past.
+    // The key's history is shown, although etcd has no cheap way to watch the past.
     await page.getByText("created").first().waitFor();
     await page.getByRole("button", { name: "Edit" }).click();
     await page.getByRole("textbox", { name: "New value" }).fill("mine");
@@ -755,7 +758,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     await page.getByRole("button", { name: "Log in" }).click();
     await page.getByRole("treeitem", { name: "price" }).waitFor();
 
-    // A user who may not read all keys types the beginning of those that she may read.
+    // A user who may not read all keys types a prefix that she may read.
     await page.reload();
     await page.getByLabel("Name").fill("amy");
     await page.getByLabel("Password").fill("secret");
@@ -770,7 +773,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped where there is none
     ["light", 390],
     ["dark", 390],
   ] as const;
-  test("axe finds nothing in any part, light or dark, wide or narrow, and nothing is cut off", async () => {
+  test("every view passes axe and is not clipped, in light and dark, wide and narrow", async () => {
     const { node, client } = await member();
     await client.put("shop/config/checkout", '{"enabled":true,"apiKey":"sk"}');
     await client.put("shop/config/checkout", '{"enabled":false,"apiKey":"sk"}');

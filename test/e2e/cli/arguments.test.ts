@@ -13,7 +13,7 @@ import { Node } from "../../../src/node/node.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { MAIN, quorate, Running, temporaryDir } from "../../support/cli.ts";
 
-/** Every command that does something, by its words. */
+/** Every leaf command, with its path. */
 function leaves(command: Command, words: readonly string[] = []): [string, Command][] {
   return command.commands.flatMap((child): [string, Command][] => {
     const path = [...words, child.name()];
@@ -30,7 +30,7 @@ function helpOf(command: Command): string {
 
 const commands = leaves(await buildProgram());
 
-test("these are the commands", () => {
+test("has exactly these commands", () => {
   expect(commands.map(([words]) => words)).toEqual([
     ...["cluster", "server", "status", "put", "get", "tree", "del", "txn", "watch", "compaction"],
     ...["lease grant", "lease revoke", "lease timetolive", "lease list", "lease keep-alive"],
@@ -45,7 +45,7 @@ test("these are the commands", () => {
   ]);
 });
 
-/** Those that only group others too, and the program itself. */
+/** Includes command groups and the root command. */
 function withGroups(command: Command): Command[] {
   return [command, ...command.commands.flatMap(withGroups)];
 }
@@ -62,7 +62,7 @@ test.each(commands)("help of %s shows an example", (words, command) => {
   expect(help).toMatch(new RegExp(`quorate ${words}`));
 });
 
-/** With arguments that work, in this order, on a member that knows a learner and a lease. */
+/** The mutating commands, with arguments that work in this order on a member with a learner and a lease. */
 const CHANGES = [
   ...["put a 1", "del a", "txn", "compaction 2", "alarm disarm"],
   ...["lease grant 60", "lease keep-alive LEASE --once", "lease revoke LEASE"],
@@ -73,11 +73,11 @@ const CHANGES = [
   ...["user delete ann", "role delete app", "user add root:pw", "auth enable", "auth disable --user root:pw"],
 ];
 
-test("the test below runs every command that changes a cluster and prints the answer", () => {
+test("the test below covers every command that changes a cluster and prints the response", () => {
   const others = commands.map(([words]) => words).filter((words) => !CHANGES.some((line) => line.startsWith(words)));
   expect(others).toEqual([
     ...["cluster", "server", "status", "get", "tree", "watch", "lease timetolive", "lease list", "lock", "elect"],
-    // A promotion needs a second member that runs. It prints its answer as `member update` does.
+    // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
     ...["doctor", "top", "ui", "snapshot save", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
     ...["alarm list", "auth status", "user list", "user get", "role list", "role get", "certs init", "version"],
@@ -120,7 +120,7 @@ test.each([
   expect(parseDuration(text)).toBe(ms);
 });
 
-describe("bad arguments give one line and change nothing", () => {
+describe("bad arguments print a one-line error and change nothing", () => {
   const table: readonly (readonly [string, readonly string[], number, string])[] = [
     ["an unknown flag", ["put", "a", "1", "--nope"], 128, "unknown option '--nope'"],
     ["an unknown command", ["frobnicate"], 128, "unknown command 'frobnicate'"],
@@ -227,17 +227,17 @@ describe("bad arguments give one line and change nothing", () => {
   });
 });
 
-/** `onTestFinished` needs its own context in concurrent tests; these processes end by themselves. */
+/** `onTestFinished` needs its own context in concurrent tests. These processes exit by themselves. */
 async function quorateUntracked(args: readonly string[]): ReturnType<typeof quorate> {
   return new Running(args).ended;
 }
 
-test("nobody listens there: exit code 2 and a word on what to do", async () => {
+test("an unreachable endpoint exits with code 2 and a hint", async () => {
   const port = await freeBlock(1);
   const ran = await quorate(["get", "a", "--endpoints", `127.0.0.1:${port}`, "--dial-timeout", "500ms"], {
     env: { npm_package_name: "app" },
   });
-  // A new cluster in another folder would look as if the data were lost.
+  // A new cluster in another directory would look as if the data were lost.
   expect(ran.stderr).toMatch(
     /^Error: .*no member runs there.*restart it in the directory where it ran.*quorate cluster/,
   );
@@ -245,14 +245,14 @@ test("nobody listens there: exit code 2 and a word on what to do", async () => {
   expect(ran.code).toBe(2);
 });
 
-test("many endpoints are no leak to warn of", async () => {
+test("many endpoints cause no MaxListenersExceededWarning", async () => {
   const endpoints = Array.from({ length: 12 }, (_, i) => `127.0.0.1:${i + 1}`).join();
   const { stderr } = await quorate(["endpoint", "health", "--endpoints", endpoints, "--dial-timeout", "100ms"]);
   expect(stderr.match(/ is unhealthy: /g)).toHaveLength(12);
   expect(stderr).not.toContain("MaxListenersExceededWarning");
 });
 
-test.skipIf(!existsSync("/dev/full"))("output that could not be written is an error of its own", () => {
+test.skipIf(!existsSync("/dev/full"))("a failed write to stdout is reported as an error", () => {
   const full = openSync("/dev/full", "w");
   const ran = spawnSync(process.execPath, [MAIN, "version"], { stdio: ["ignore", full, "pipe"], encoding: "utf8" });
   closeSync(full);
@@ -274,7 +274,7 @@ test("a bad configuration names file and field, for cluster and server alike", a
   }
 });
 
-test("a port in use is named before anything is created", async () => {
+test("a port in use is reported before anything is created", async () => {
   const dir = join(temporaryDir(), "data");
   const port = await freeBlock(6);
   const other = createServer();
@@ -287,7 +287,7 @@ test("a port in use is named before anything is created", async () => {
   expect(existsSync(dir)).toBe(false);
 });
 
-test("the environment counts, and a flag beats it", async () => {
+test("reads environment variables, and flags override them", async () => {
   const env = { QUORATE_WRITE_OUT: "xml" };
   expect((await quorate(["get", "a"], { env })).code).toBe(4);
   const port = await freeBlock(1);
@@ -295,7 +295,7 @@ test("the environment counts, and a flag beats it", async () => {
   expect((await quorate(["get", "a", ...flags], { env })).code).toBe(2);
 });
 
-test("arguments that are not valid UTF-8 name no other key", async () => {
+test("an argument with invalid UTF-8 is rejected instead of matching another key", async () => {
   const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   onTestFinished(() => node.close({ transferLeadership: false }));
   const client = node.client();
@@ -312,7 +312,7 @@ test("arguments that are not valid UTF-8 name no other key", async () => {
   expect(txn).toMatchObject({ status: 3, stdout: "", stderr: expect.stringContaining("is not valid UTF-8") });
   expect((await client.get("\ufffd")).count).toBe(1);
 
-  // The advice works, and so does the character itself.
+  // The suggested escapes work, and so does U+FFFD itself.
   expect(await quorate(["txn"], { env, stdin: '\nput "\\xff" 2\nput "\\xfe/a" 3\n\n\n' })).toMatchObject({ code: 0 });
   expect((await quorate(["tree"], { env })).stdout).toBe("\ufffd\n\\xfe/  1\n  a\n\\xff\n");
   expect((await quorate(["del", "\ufffd"], { env })).stdout).toBe("1\n");
@@ -340,7 +340,7 @@ test("an empty variable counts as unset", async () => {
   expect(await quorate(["version"], { env: unset })).toMatchObject({ code: 0, stderr: "" });
 });
 
-test("version", async () => {
+test("`version` prints the quorate and API versions", async () => {
   expect(await quorate(["version"])).toMatchObject({
     code: 0,
     stdout: expect.stringMatching(/^quorate version: \d+\.\d+\.\d+\+[\w.]+\nAPI version: /),

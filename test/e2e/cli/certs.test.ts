@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { quorate, startCluster, temporaryDir } from "../../support/cli.ts";
 
-test("certs init makes what each machine needs, and renews it without changing the authority", async () => {
+test("certs init creates each host's certificates, and renews them with the same CA", async () => {
   const dir = join(temporaryDir(), "certs");
   const made = await quorate(["certs", "init", dir, "--hosts", "n1.example.org+10.0.0.1,n2.example.org"]);
   expect(made).toMatchObject({ code: 0, stderr: "", stdout: expect.stringContaining("ca.key") });
@@ -25,7 +25,7 @@ test("certs init makes what each machine needs, and renews it without changing t
   expect(both).toMatchObject({ code: 128, stderr: expect.stringContaining("are mutually exclusive") });
 });
 
-test("cluster --tls is encrypted, also when it starts again without the flag; commands need its certificates", async () => {
+test("cluster --tls stays encrypted after a restart without the flag, and commands need its certificates", async () => {
   const dir = temporaryDir();
   const client = join(dir, "certs", "client");
   const flags = ["--cacert", `${client}/ca.crt`, "--cert", `${client}/client.crt`, "--key", `${client}/client.key`];

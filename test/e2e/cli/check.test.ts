@@ -1,4 +1,4 @@
-/** `check perf`: how figures are judged, and a short run against a real member. */
+/** `check perf`: the verdict on its results, and a short run against a real member. */
 import { describe, expect, test } from "vitest";
 import { Latencies, LOADS, RateLimiter, verdict } from "../../../src/cli/check-perf.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
@@ -10,7 +10,7 @@ function figures(latencies: readonly number[], seconds: number, errors: readonly
 }
 
 describe("verdict", () => {
-  test("all is well", () => {
+  test("passes good results", () => {
     expect(verdict(figures([0.1, 0.3], 1), 2)).toEqual({
       passed: true,
       lines: [
@@ -22,7 +22,7 @@ describe("verdict", () => {
     });
   });
 
-  test("too few, too slow, too uneven", () => {
+  test("fails on low throughput, high latency and high variance", () => {
     expect(verdict(figures([0, 0.6], 1), 10)).toEqual({
       passed: false,
       lines: [
@@ -32,7 +32,7 @@ describe("verdict", () => {
     });
   });
 
-  test("errors, and nothing written at all", () => {
+  test("fails on errors with no successful write", () => {
     expect(verdict(figures([], 0, [["etcdserver: no leader", 2]]), 150)).toEqual({
       passed: false,
       lines: [
@@ -42,7 +42,7 @@ describe("verdict", () => {
     });
   });
 
-  test("nine tenths of the load are not enough, more are", () => {
+  test("needs more than 90% of the target load", () => {
     expect(verdict(figures(Array(90).fill(0), 1), 100).passed).toBe(false);
     expect(verdict(figures(Array(91).fill(0), 1), 100).passed).toBe(true);
   });
@@ -60,7 +60,7 @@ describe("verdict", () => {
   });
 });
 
-describe("the rate of writes", () => {
+describe("the write rate limiter", () => {
   function rig(load = LOADS.l!) {
     const clock = { now: 0 };
     let given = 0;
@@ -84,7 +84,7 @@ describe("the rate of writes", () => {
     return { rate, ask, pass, given: () => given, ended: () => ended };
   }
 
-  test("is even, however late the timer", async () => {
+  test("keeps an even rate, however late the timer fires", async () => {
     const { ask, pass, given } = rig();
     for (let i = 0; i < 500; i++) ask();
     let asked = 500;
@@ -95,7 +95,7 @@ describe("the rate of writes", () => {
     expect(given()).toBe(1 + 800);
   });
 
-  test("of what nobody took, no more waits than one write for each client", async () => {
+  test("accumulates at most one unused write per client", async () => {
     const { ask, pass, given } = rig();
     await pass(2_000);
     for (let i = 0; i < 2_000; i++) ask();
@@ -105,7 +105,7 @@ describe("the rate of writes", () => {
     expect(given()).toBe(580);
   });
 
-  test("ends for all who wait", async () => {
+  test("releases all waiters when it stops", async () => {
     const { ask, pass, given, ended } = rig();
     for (let i = 0; i < 500; i++) ask();
     await pass(10_000);
@@ -114,7 +114,7 @@ describe("the rate of writes", () => {
   });
 });
 
-test("a short run: refused on keys that are there, judged, and cleaned up after", async () => {
+test("a short run rejects a prefix with existing keys, prints a verdict and cleans up", async () => {
   const member = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await member.until(({ stdout }) => stdout.includes("\n"));
   const endpoints = [
@@ -133,7 +133,7 @@ test("a short run: refused on keys that are there, judged, and cleaned up after"
   });
 
   const ran = await check("--load", "s", "--prefix", "mine/", "--auto-compact", "--auto-defrag");
-  // How fast this machine is just now is not for this test to say.
+  // The verdict depends on the machine, so accept both.
   const lines = ran.stdout.trimEnd().split("\n");
   const [, at] = /^Compacting with revision (\d+)$/.exec(lines[0]!)!;
   expect(lines[1]).toBe(`Compacted with revision ${at}`);
@@ -142,7 +142,7 @@ test("a short run: refused on keys that are there, judged, and cleaned up after"
   expect(lines[4]).toMatch(/^(PASS: Stddev is|Stddev too high:) \d+\.\d{6}s$/);
   expect(lines.slice(5)).toEqual([ran.code === 0 ? "PASS" : "FAIL"]);
   expect(ran.stderr).toMatch(/^--auto-defrag: .*\n$/);
-  // 150 writes a second for two seconds, and the delete of them all: never more than the rate.
+  // 150 writes per second for two seconds, plus the final delete. The rate is never exceeded.
   const writes = Number(at) - 3;
   expect(writes).toBeGreaterThan(20);
   expect(writes).toBeLessThanOrEqual(310);

@@ -11,7 +11,7 @@ import { isAlive, quorate, start, startCluster, temporaryDir } from "../../suppo
 const gone = (pids: readonly number[]): Promise<void> =>
   vi.waitFor(() => expect(pids.filter(isAlive)).toEqual([]), { timeout: 20_000, interval: 50 });
 
-test("if a member's process cannot start, the command ends with the reason", async () => {
+test("exits with the reason if a member's process cannot start", async () => {
   // As if somebody had removed this release of Node.js.
   const env = { NODE_OPTIONS: "--import=data:text/javascript,process.execPath='/gone/node'" };
   const ran = await quorate(["cluster", "--base-port", "0", "--dir", temporaryDir()], { env });
@@ -28,7 +28,7 @@ test("with --etcd-api=false, members serve quorate's client but not etcd's API",
   expect((await client.get("a")).count).toBe(0);
 });
 
-test("a cluster starts, serves every command, stops on one SIGTERM and finds everything again", async () => {
+test("a cluster starts, serves every command, stops on one SIGTERM and recovers its data", async () => {
   const dir = temporaryDir();
   const { launcher, ready, endpoints } = await startCluster(dir);
 
@@ -50,7 +50,7 @@ test("a cluster starts, serves every command, stops on one SIGTERM and finds eve
     ]);
   }
 
-  // A terminal that closes sends this to the whole process group. Nobody watches this one from a terminal, so it goes on.
+  // A closing terminal sends SIGHUP to the whole process group. This launcher has no terminal, so it keeps running.
   for (const { pid } of [...ready.members, launcher.child]) process.kill(pid!, "SIGHUP");
   const run = (...args: string[]) => quorate([...args, "--endpoints", endpoints]);
   expect(await run("put", "a", "1")).toEqual({ code: 0, stdout: "OK\n", stderr: "" });
@@ -117,7 +117,7 @@ test("a cluster starts, serves every command, stops on one SIGTERM and finds eve
   expect(await quorate(["get", "a", "--endpoints", again.endpoints])).toMatchObject({ stdout: "a\n5\n" });
 }, 120_000);
 
-test("leases: granted, kept alive, looked at, revoked, and expired with their keys", async () => {
+test("leases are granted, kept alive, inspected, revoked, and expire with their keys", async () => {
   const { endpoints } = await startCluster(temporaryDir());
   const run = (...args: string[]) => quorate([...args, "--endpoints", endpoints]);
   const granted = await run("lease", "grant", "60");
@@ -151,9 +151,9 @@ test("leases: granted, kept alive, looked at, revoked, and expired with their ke
     stderr: "Error: failed to grant lease (etcdserver: too large lease TTL)\n",
   });
 
-  // What is below the minimum is raised to it.
+  // A TTL below the minimum is raised to it.
   expect((await run("lease", "grant", "1")).stdout).toMatch(/^lease [0-9a-f]{16} granted with TTL\(2s\)\n$/);
-  // Nobody keeps this one alive. It could end before a command of its own has started.
+  // Use the client: this lease could expire before a CLI process has started.
   const client = await connect({ endpoints: endpoints.split(",") });
   const lease = await client.lease.grant(1);
   await client.put("brief", "1", { lease: lease.id });
@@ -170,7 +170,7 @@ test("leases: granted, kept alive, looked at, revoked, and expired with their ke
   });
 });
 
-test("a member that dies is reported, and with --restart started again", async () => {
+test("a member that dies is reported, and restarted with --restart", async () => {
   const { launcher, ready, endpoints } = await startCluster(temporaryDir(), "--restart");
   const leader = ready.members.find((member) => member.name === ready.leader)!;
   expect(await quorate(["put", "k", "v", "--endpoints", endpoints])).toMatchObject({ code: 0 });
@@ -183,7 +183,7 @@ test("a member that dies is reported, and with --restart started again", async (
   expect(await launcher.ended).toMatchObject({ code: 0 });
 });
 
-test("whoever kills a member reads whether writes still work, and `status` shows who is left", async () => {
+test("after a member is killed, the launcher reports whether writes still work, and `status` shows the remaining members", async () => {
   const { launcher, ready, endpoints } = await startCluster(temporaryDir());
   const at = ["status", "--endpoints", endpoints];
   const addressOf = (name: string) => ready.members.find((member) => member.name === name)!.clientUrl.slice(5);
@@ -210,7 +210,7 @@ test("whoever kills a member reads whether writes still work, and `status` shows
   expect(alone.stdout).toMatch(/^n3 .* (no leader|leader|follower)$/m);
 });
 
-test("when enough members are back, the launcher says that writes work again", async () => {
+test("the launcher reports when the quorum is restored", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
   await launcher.until(({ stderr }) =>
@@ -221,7 +221,7 @@ test("when enough members are back, the launcher says that writes work again", a
   await launcher.until(({ stderr }) => stderr.includes("writes work again: 2 of 3 members are running\n"));
 });
 
-test("the commands that the launcher prints work in any folder, also with npx", async () => {
+test("the commands that the launcher prints work in any directory, also with npx", async () => {
   const dir = temporaryDir();
   const launcher = start(["cluster", "--base-port", "0", "--nodes", "1", "--dir", dir], {
     cwd: dir,
@@ -231,7 +231,7 @@ test("the commands that the launcher prints work in any folder, also with npx", 
   expect(launcher.stderr).toContain(`second terminal: cd ${dir} && npx quorate put greeting hello`);
 });
 
-test("whoever kills two of three members at once reads that nobody can write", async () => {
+test("the launcher reports the loss of quorum when two of three members are killed at once", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
   await launcher.until(({ stderr }) =>
@@ -240,7 +240,7 @@ test("whoever kills two of three members at once reads that nobody can write", a
   expect(launcher.stderr).not.toContain("writes still work");
 });
 
-test("members end when their launcher is killed", async () => {
+test("members exit when their launcher is killed", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   launcher.kill("SIGKILL");
   await launcher.ended;
@@ -254,12 +254,12 @@ test("--nodes 1 is a complete cluster, and the human ready line names leader and
     /^quorate is ready: 1 member, leader n1, endpoints 127\.0\.0\.1:\d+ \(Ctrl-C stops\)\n$/,
   );
   await launcher.until(({ stderr }) => stderr.includes("put greeting hello --endpoints"));
-  // The command that it tells to type next works as it stands.
+  // The suggested next command works as printed.
   const [, words] = /try this in a second terminal: .*quorate (.*)\n/.exec(launcher.stderr)!;
   expect(await quorate(words!.split(" "))).toMatchObject({ code: 0, stdout: "OK\n" });
 });
 
-test("a directory is refused while in use, and for another cluster", async () => {
+test("a data directory is rejected if it is in use or belongs to another cluster", async () => {
   const dir = temporaryDir();
   const { ready, launcher } = await startCluster(dir, "--nodes", "1");
   const config = join(dir, "cluster.config.json");
@@ -297,7 +297,7 @@ test("a directory is refused while in use, and for another cluster", async () =>
   expect(readFileSync(config, "utf8")).toBe(before);
 });
 
-test("a member alone serves, prints its ready line as JSON, and ends on SIGTERM", async () => {
+test("a single member serves, prints its ready line as JSON, and exits on SIGTERM", async () => {
   const dir = join(temporaryDir(), "n1");
   const server = start(["server", "--name", "n1", "--dir", dir, "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await server.until(({ stdout }) => stdout.includes("\n"));
@@ -314,7 +314,7 @@ test("a member alone serves, prints its ready line as JSON, and ends on SIGTERM"
   expect(await server.ended).toMatchObject({ code: 0 });
 });
 
-test("a full member: what is refused, who says so, and how it ends", async () => {
+test("a member over its quota rejects writes, reports the alarm, and recovers", async () => {
   const dir = join(temporaryDir(), "n1");
   const at = [
     "--listen-client-urls",
@@ -425,28 +425,28 @@ test("one embedded member grows to two without stopping", async () => {
 
 test("a second signal kills at once", async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
-  // Stopped members cannot close, so that only the second signal can end this.
+  // Paused members cannot shut down, so only the second signal can end this.
   for (const { pid } of ready.members) process.kill(pid, "SIGSTOP");
   onTestFinished(() => {
     for (const { pid } of ready.members) if (isAlive(pid)) process.kill(pid, "SIGKILL");
   });
   launcher.kill("SIGINT");
   await launcher.until(({ stderr }) => stderr.includes("stopping"));
-  // What follows within half a second counts as the same Ctrl-C, so it is sent until it counts.
+  // Signals within half a second count as one Ctrl-C, so keep sending.
   const repeat = setInterval(() => launcher.kill("SIGINT"), 100);
   onTestFinished(() => clearInterval(repeat));
   expect(await launcher.ended).toMatchObject({ code: 130 });
   await gone(ready.members.map((member) => member.pid));
 });
 
-test("members get a setting for the allocator, unless the user has chosen another, and none of quorate's variables", () => {
+test("members inherit no QUORATE_ variables, and get MALLOC_ARENA_MAX unless the user has set it", () => {
   expect(memberEnvironment({ HOME: "/", QUORATE_NAME: "a" })).toEqual({ HOME: "/", MALLOC_ARENA_MAX: "2" });
   expect(memberEnvironment({ MALLOC_ARENA_MAX: "8" })).toEqual({ MALLOC_ARENA_MAX: "8" });
 });
 
-test("members share the processors: a thread for each one's collector and compiler, or as many as there are to spare", () => {
+test("the V8 thread pool of each member is its share of the CPUs, at least one thread", () => {
   expect(engineOptions(1_000)).toContain("--v8-pool-size=1");
   expect(engineOptions(1)).toContain(`--v8-pool-size=${Math.min(4, availableParallelism())}`);
-  // Node ends with an error if it does not know an option.
+  // Node.js exits with an error on an unknown option.
   expect(spawnSync(process.execPath, [...engineOptions(3), "-e", ""]).status).toBe(0);
 });

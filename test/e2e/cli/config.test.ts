@@ -23,7 +23,7 @@ test("the published JSON schema is the one in the code (npx tsx scripts/generate
   expect(JSON.parse(readFileSync(SCHEMA_FILE, "utf8"))).toEqual(JSON.parse(JSON.stringify(clusterConfigJsonSchema())));
 });
 
-test("the shipped cluster.config.json is valid and says what the defaults say", () => {
+test("the shipped cluster.config.json is valid and matches the defaults", () => {
   const file = new URL("../../../cluster.config.json", import.meta.url).pathname;
   const shipped = resolveCluster({ config: file }, readClusterConfig(file));
   const defaults = resolveCluster({}, undefined);
@@ -34,7 +34,7 @@ test("the shipped cluster.config.json is valid and says what the defaults say", 
   });
 });
 
-test("that open doors are meant is said by flag, environment or file, and can be taken back", () => {
+test("`insecure` can be set by flag, environment or file, and overridden", () => {
   const said = (args: string[], environment?: string): boolean => {
     vi.stubEnv("QUORATE_INSECURE", environment);
     const command = addSettings(new QuorateCommand()).parse(args, { from: "user" });
@@ -47,13 +47,13 @@ test("that open doors are meant is said by flag, environment or file, and can be
   expect(said(["--insecure=false"], "true")).toBe(false);
 });
 
-describe("where a member is reached", () => {
+describe("a member's advertise address", () => {
   const file =
     (member: object): (() => ClusterConfig) =>
     () =>
       parseClusterConfig({ members: [{ ...n1, ...member }, n2] }, "c.json");
 
-  test("is what the others and their clients are told", () => {
+  test("is what peers and clients are given", () => {
     const reached = { advertiseClientUrl: "wss://example.org/n1", advertisePeerUrl: "ws://n1.example.org:7401" };
     expect(advertisedMembers(file({ ...reached, peerUrl: "ws://0.0.0.0:7401" })().members)[0]).toEqual({
       name: "n1",
@@ -62,9 +62,11 @@ describe("where a member is reached", () => {
     });
   });
 
-  test("must be said where the listening address does not say it, and be an address", () => {
+  test("is required with a wildcard listen address, and must be valid", () => {
     expect(file({ peerUrl: "ws://0.0.0.0:7401" })).toThrow('field "members[0].advertisePeerUrl" is missing');
-    expect(file({ advertisePeerUrl: "ws://0.0.0.0:7401" })).toThrow('field "members[0].advertisePeerUrl": cannot advertise');
+    expect(file({ advertisePeerUrl: "ws://0.0.0.0:7401" })).toThrow(
+      'field "members[0].advertisePeerUrl": cannot advertise',
+    );
     expect(file({ advertiseClientUrl: "n1:7401" })).toThrow('field "members[0].advertiseClientUrl" must look like');
   });
 });
@@ -212,7 +214,7 @@ test("reads the former field names only in the file that `quorate cluster` wrote
   expect(() => readClusterConfig(file)).toThrow('unknown field "token"');
 });
 
-describe("flags before file before defaults", () => {
+describe("flags override the file, which overrides the defaults", () => {
   const file: ClusterConfig = {
     clusterToken: "mine",
     dir: "store",
@@ -221,7 +223,7 @@ describe("flags before file before defaults", () => {
   };
   const config = "/etc/quorate/c.json";
 
-  test("with nothing, three members from port 7400", () => {
+  test("defaults to three members from port 7400", () => {
     const cluster = resolveCluster({}, undefined);
     expect(cluster.clusterToken).toBe("quorate-cluster");
     expect(cluster.logLevel).toBe("warn");
@@ -233,32 +235,32 @@ describe("flags before file before defaults", () => {
     expect(cluster.members[2]?.dir).toBe(resolve("quorate-data/n3"));
   });
 
-  test("paths in the file start from the file", () => {
+  test("paths in the file are relative to the file", () => {
     const cluster = resolveCluster({ config }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/etc/quorate/store/n1", "/etc/quorate/elsewhere"]);
     expect(cluster.clusterToken).toBe("mine");
     expect(cluster.options).toEqual({ heartbeatIntervalMs: 50 });
   });
 
-  test("a flag beats the file", () => {
+  test("a flag overrides the file", () => {
     const cluster = resolveCluster({ config, dir: "/flag", clusterToken: "flag", heartbeatIntervalMs: 40 }, file);
     expect(cluster.members.map((member) => member.dir)).toEqual(["/flag/n1", "/flag/n2"]);
     expect(cluster.clusterToken).toBe("flag");
     expect(cluster.options).toEqual({ heartbeatIntervalMs: 40 });
   });
 
-  test("a number of nodes or a base port lays the addresses out anew and keeps the names", () => {
+  test("--nodes or --base-port reassigns the addresses and keeps the names", () => {
     const named: ClusterConfig = { members: [{ ...n1, name: "red" }, n2] };
     const cluster = resolveCluster({ config, nodes: 3, basePort: 9000 }, named);
     expect(cluster.members.map((member) => member.name)).toEqual(["red", "n2", "n3"]);
     expect(cluster.members[2]).toMatchObject(memberUrls(9000, 3));
   });
 
-  test("numbers that contradict each other are refused whichever way they came", () => {
+  test("contradictory values are rejected across sources", () => {
     expect(() => resolveCluster({ config, electionTimeoutMs: 100 }, file)).toThrow(/electionTimeoutMs/);
   });
 
-  test("compaction is checked with all that was said of it, wherever each word came from", () => {
+  test("compaction options are validated after merging all sources", () => {
     const byCount: ClusterConfig = { ...file, autoCompactionMode: "revision" };
     expect(() => resolveCluster({ config }, byCount)).toThrow(/c.json: autoCompactionMode revision needs/);
     expect(resolveCluster({ config, autoCompactionRetention: "500" }, byCount).options).toEqual({

@@ -3,7 +3,7 @@ import { op } from "../../../src/client/txn.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 
-test("a cluster that cannot be reached is one line, whichever it is", async () => {
+test("prints a one-line error if either cluster is unreachable", async () => {
   const one = await openNode();
   const none = "127.0.0.1:1";
   for (const [from, to] of [[one.clientUrl!, none] as const, [none, one.clientUrl!] as const]) {
@@ -56,7 +56,7 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
   ]);
 });
 
-test("diff compares long values, however many of them differ", async () => {
+test("diff compares large values, however many of them differ", async () => {
   const [one, two] = [await openNode(), await openNode()];
   const client = one.client();
   const value = new Uint8Array(1_500_000);
@@ -66,7 +66,7 @@ test("diff compares long values, however many of them differ", async () => {
   ]);
   expect([code, stderr]).toEqual([1, ""]);
   expect(stdout).toContain("24 different: 24 missing");
-  // `get` reads pages too, and prints them as one answer.
+  // `get` paginates too, and prints the pages as one response.
   const some = await quorate([
     "get",
     "key/",

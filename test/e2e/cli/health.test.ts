@@ -40,7 +40,7 @@ describe("quorate tree", () => {
 });
 
 describe("quorate top", () => {
-  test("shows all members and what is wrong, without a terminal too", async () => {
+  test("shows all members and health issues, also without a terminal", async () => {
     const { code, stdout, stderr } = await quorate(["top", "-n", "2"], { env });
     expect([code, stderr]).toEqual([0, ""]);
     for (const name of ["n1", "n2", "n3"]) expect(stdout).toMatch(new RegExp(`\\| +${name} \\|`));
@@ -50,7 +50,7 @@ describe("quorate top", () => {
 });
 
 describe("quorate doctor", () => {
-  test("finds nothing on a healthy cluster, and names each trouble with a command", async () => {
+  test("finds nothing on a healthy cluster, and suggests a command for each issue", async () => {
     const { code, stdout, stderr } = await quorate(["doctor"], { env });
     expect([code, stderr]).toEqual([0, ""]);
     expect(stdout).toMatch(/^no health issues: 3 members, leader n\d, revision 5\n$/);
@@ -62,7 +62,7 @@ describe("quorate doctor", () => {
       stdout:
         "warning: n3 does not respond\n" +
         "  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n" +
-        // The members run within this program, and nobody knows how it was started.
+        // The members are embedded in this process, so the command that starts them is unknown.
         `  ${runnableAnywhere("quorate status")}\n`,
     });
     const { stdout: json } = await quorate(["doctor", "-w", "json"], { env });
@@ -73,8 +73,8 @@ describe("quorate doctor", () => {
     expect((await quorate(["doctor", "-w", "table"], { env })).stdout).toMatch(/\| +warning \| +n3 \|/);
   });
 
-  test("says it when no member answers at all", async () => {
-    // Who runs quorate through npm has it in no folder of the PATH.
+  test("reports when no member responds", async () => {
+    // When quorate runs through npm, it is not in the PATH.
     const none = { QUORATE_ENDPOINTS: "127.0.0.1:1,127.0.0.1:2", npm_command: "exec" };
     for (const [cwd, start] of Object.entries({
       [temporaryDir()]: "npx quorate cluster",

@@ -27,7 +27,7 @@ const hasTerminal = (): boolean => spawnSync("script", ["--version"]).stdout?.in
 const SHOW = "process.stdout.write([process.env.ETCD_LOCK_KEY, process.env.ETCD_LOCK_REV].join(' ')+'\\n')";
 
 describe("quorate lock", () => {
-  test("prints its key once it holds the lock, and gives it up on a signal with code 0", async () => {
+  test("prints its key once it holds the lock, and on a signal releases it and exits with 0", async () => {
     const { client, run } = await member();
     for (const signal of ["SIGINT", "SIGTERM"] as const) {
       const first = run("lock", "jobs", "--ttl", "30");
@@ -50,7 +50,7 @@ describe("quorate lock", () => {
     expect((await client.lease.list()).leases).toEqual([]);
   });
 
-  test("runs a command while it holds the lock, and ends with its code", async () => {
+  test("runs a command while it holds the lock, and exits with its code", async () => {
     const { client, run } = await member();
     await client.put("before", "1");
     const ran = await run("lock", "jobs", "--", process.execPath, "-e", `${SHOW}; process.exit(7)`).ended;
@@ -63,7 +63,7 @@ describe("quorate lock", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(0);
   });
 
-  test("tells a person at a terminal who holds it, or who leads", async ({ skip }) => {
+  test("shows the current holder or leader on a terminal", async ({ skip }) => {
     if (!hasTerminal()) return skip("needs `script` of util-linux");
     const { client, endpoints } = await member();
     await using session = await Session.open(client);
@@ -85,7 +85,7 @@ describe("quorate lock", () => {
     }
   });
 
-  test("interrupted while it waits it leaves the queue, with etcdctl's code for it", async () => {
+  test("leaves the queue if interrupted while waiting, with etcdctl's exit code", async () => {
     const { client, run } = await member();
     await using session = await Session.open(client);
     await new Mutex(session, "jobs").lock();
@@ -96,7 +96,7 @@ describe("quorate lock", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(1);
   });
 
-  test("with nobody left to read its key, it gives the lock up", async () => {
+  test("releases the lock if its stdout is closed", async () => {
     const { client, run } = await member();
     const session = await Session.open(client);
     await new Mutex(session, "jobs").lock();
@@ -108,7 +108,7 @@ describe("quorate lock", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(0);
   });
 
-  test("a lost session ends it, and the command that it runs", async () => {
+  test("exits and stops its command when the session is lost", async () => {
     const { client, run } = await member();
     const holding = run("lock", "jobs");
     await holding.until(({ stdout }) => stdout !== "");
@@ -135,7 +135,7 @@ test.skipIf(!hasScript)("a command under a lock reads the terminal, and a Ctrl-C
     console.log("who?");`;
   const file = join(temporaryDir(), "asks.mjs");
   writeFileSync(file, asks);
-  // exec: a shell that waits would get the Ctrl-C too, and end with a code of its own.
+  // Use exec: a waiting shell would get the Ctrl-C too, and exit with its own code.
   const words = [
     "exec",
     process.execPath,
@@ -186,7 +186,7 @@ describe("quorate elect", () => {
     expect((await client.get("boss/", { prefix: true })).count).toBe(0);
   });
 
-  test("listens to every leader, and to what it proclaims", async () => {
+  test("observes every leader and its proclaimed values", async () => {
     const { client, run } = await member();
     await using session = await Session.open(client);
     const election = new Election(session, "boss");

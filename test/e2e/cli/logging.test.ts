@@ -10,7 +10,7 @@ function logged(act: () => void): string[] {
   return lines;
 }
 
-test("one JSON object a line on stderr, quiet below the level", () => {
+test("logs one JSON object per line to stderr, and nothing below the level", () => {
   const lines = logged(() => {
     const log = createLogger("warn", "n1");
     log.info({}, "not shown");
@@ -25,12 +25,12 @@ test("ids, which are bigints, can be logged", () => {
   expect(lines[0]).toContain("18446744073709551615");
 });
 
-test("readable on a terminal", () => {
+test("pretty-prints on a terminal", () => {
   const line = JSON.stringify({ level: "warn", time: 0, name: "n1", peer: "n2", tries: 3, msg: "behind" });
   expect(prettyLine(line, false)).toBe("00:00:00.000 WARN  n1 behind peer=n2 tries=3\n");
 });
 
-test("a finding is a sentence with its advice", () => {
+test("prints a health issue as a sentence with its advice", () => {
   const finding = { level: "warn", time: 0, name: "n1", check: "MemberDown", msg: "n3 does not respond" };
   const advice = { action: "Start the member.", command: "quorate status" };
   const lines = [finding, { ...finding, ...advice }, { ...finding, ...advice, on: "n3" }];

@@ -1,4 +1,4 @@
-/** What the `member` commands print is done as it stands. */
+/** The follow-up commands that `member` prints work as printed. */
 import { expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { memberId, revision, term } from "../../../src/base/ids.ts";
@@ -10,7 +10,7 @@ import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { quorate } from "../../support/cli.ts";
 import { STAMP, serviceOf } from "../../support/service.ts";
 
-test("a replacement that stops half-way prints the command that brings it to its end", async () => {
+test("an interrupted replacement prints the command that completes it", async () => {
   const place = { peerUrls: ["ws://127.0.0.1:2"], clientUrls: [], isLearner: false };
   const lost: Member = { ...place, id: memberId(2n), name: "n2" };
   const added: unknown[] = [];
@@ -18,7 +18,7 @@ test("a replacement that stops half-way prints the command that brings it to its
     header: new Header(STAMP.clusterId, STAMP.memberId, revision(5), term(2)),
     result: { kind: "members", members: [self, lost], ...more },
   });
-  // A member whose cluster loses its majority between the two changes.
+  // A member whose cluster loses its quorum between the two changes.
   const service = serviceOf(new NodeClock(), {
     handle: async (request) => {
       if (request.kind !== "memberAdd") return answer({});

@@ -51,7 +51,7 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   await from.put("key/7", "new");
   await from.delete("key/8");
   await from.put("key/9", "9", { lease });
-  // Those on leases are named, and nothing else differs.
+  // Only the keys with leases differ, and they are listed.
   const watch = to.watch("end");
   await from.put("end", "1");
   await watch.next();
@@ -69,7 +69,7 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   expect((await to.get("quorate/", { prefix: true })).count).toBe(0);
 });
 
-test("mirror refuses to copy a cluster to itself, and its locks stay", async () => {
+test("mirror rejects copying a cluster to itself, and leaves its locks intact", async () => {
   const node = await openNode();
   const client = node.client();
   const { id: lease } = await client.lease.grant(60);
@@ -79,7 +79,7 @@ test("mirror refuses to copy a cluster to itself, and its locks stay", async () 
   expect((await client.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["lock/a"]);
 });
 
-test("connections that are cut and leaders that lose their answers leave no difference", async () => {
+test("dropped connections and responses lost in leader changes leave no difference", async () => {
   const [one, two] = [await openNode(), await openNode()];
   const [original, copy] = [one.client(), two.client()];
   const chance = prng(testSeed());
@@ -115,7 +115,7 @@ test("connections that are cut and leaders that lose their answers leave no diff
     onCopied: () => copied.resolve(),
   });
   await Promise.race([copied.promise, mirroring]);
-  // One key again and again: a change that came late would show.
+  // Rewrite the same keys, so that a late change would be noticed.
   for (let i = 0; i < 300; i++) await original.put(`key/${i % 10}`, `${i}`);
   const compared = await compareClusters(original, copy, { ...options, settleMs: 60_000 });
   expect(compared).toMatchObject({ found: [], to: { keys: 500 } });
@@ -124,7 +124,7 @@ test("connections that are cut and leaders that lose their answers leave no diff
   await mirroring;
 });
 
-test("mirror copies the longest values, and many at once to a member that takes only short requests", async () => {
+test("mirror copies the largest values, and splits batches for a member with a small request limit", async () => {
   const [one, two] = [await openNode(), await openNode({ maxRequestBytes: 10_000 })];
   const [from, to] = [one.client(), two.client()];
   let longest = 10_000;

@@ -11,6 +11,6 @@ test.each([
   ["from a key on", "a", undefined, { fromKey: true }, { key: encodeUtf8("a"), rangeEnd: bytes(0) }],
   ["the empty prefix is everything", "", undefined, { prefix: true }, { key: bytes(0), rangeEnd: bytes(0) }],
   ["from the empty key on is everything", "", undefined, { fromKey: true }, { key: bytes(0), rangeEnd: bytes(0) }],
-] as const)("which keys a command is about: %s", (_, key, end, flags, expected) => {
+] as const)("derives the key range from the arguments: %s", (_, key, end, flags, expected) => {
   expect(delRequest(key, end, flags)).toEqual({ kind: "deleteRange", ...expected });
 });

@@ -23,7 +23,7 @@ const header: ResponseHeader = {
   revision: revision(7),
   raftTerm: term(2),
 };
-/** Membership answers have no revision. */
+/** Membership responses have no revision. */
 const noRevision = { ...header, revision: revision(0) };
 const kv = (key: string, value: string, lease = NO_LEASE): KeyValue => ({
   key: encodeUtf8(key),
@@ -54,7 +54,7 @@ const range = (kvs: readonly KeyValue[], more = false, count = kvs.length): Resu
 describe("get", () => {
   const found = range([kv("foo", "bar"), kv("", "", leaseId(0x1234n))], true, 5);
 
-  test("simple: key and value, each on its line; nothing found is nothing", () => {
+  test("simple: prints key and value on separate lines, and nothing for an empty result", () => {
     expect(shown(found)).toBe("foo\nbar\n\n\n");
     expect(shown(found, { valueOnly: true })).toBe("bar\n\n");
     expect(shown(found, { hex: true })).toBe("\\x66\\x6f\\x6f\n\\x62\\x61\\x72\n\n\n");
@@ -62,13 +62,13 @@ describe("get", () => {
     expect(shown(range([], false, 5), { countOnly: true })).toBe("5\n");
   });
 
-  test("simple: bytes come out as they are", () => {
+  test("simple: prints bytes unchanged", () => {
     const binary = { ...kv("", ""), key: Uint8Array.of(0xff, 0x00), value: Uint8Array.of(0xc3, 0x28) };
     const bytes = formatResponse({ header, result: range([binary]) }, { format: "simple", hex: false });
     expect([...bytes]).toEqual([0xff, 0x00, 0x0a, 0xc3, 0x28, 0x0a]);
   });
 
-  test("json: numbers unquoted, bytes in base64, nothing that is zero or empty", () => {
+  test("json: numbers unquoted, bytes in base64, zero and empty fields omitted", () => {
     expect(shown(found, { format: "json" })).toBe(
       `{${HEADER_JSON},"kvs":[` +
         '{"key":"Zm9v","create_revision":2,"mod_revision":3,"version":2,"value":"YmFy"},' +
@@ -123,7 +123,7 @@ describe("txn", () => {
     expect(shown({ kind: "txn", revision: revision(7), succeeded: false, results: [] })).toBe("FAILURE\n");
   });
 
-  test("json: nested headers hold the revision alone, that of a nested txn nothing", () => {
+  test("json: nested headers hold only the revision, and that of a nested txn is empty", () => {
     const nested: Result = {
       ...result,
       results: [...result.results, { kind: "txn", revision: revision(7), succeeded: false, results: [] }],
@@ -139,7 +139,7 @@ describe("txn", () => {
   });
 });
 
-test("compaction says the same in every format", () => {
+test("compaction prints the same in every format", () => {
   for (const format of FORMATS) {
     expect(shown({ kind: "compact", revision: revision(9) }, { format, revision: 4 })).toBe("compacted revision 4\n");
   }
@@ -199,7 +199,7 @@ describe("member", () => {
     );
   });
 
-  test("add tells with what to start the new member", () => {
+  test("add prints the settings for starting the new member", () => {
     const result: Result = { kind: "members", member: added, members: [n1, added] };
     expect(members(result, { verb: "add", name: "n4" })).toBe(
       `Member               a1 added as learner to cluster cdf818194e3a8c32
@@ -227,7 +227,7 @@ ETCD_INITIAL_CLUSTER_STATE="existing"
     );
   });
 
-  test("what etcdctl does not show in a format is a bad feature", () => {
+  test("a format that etcdctl does not support for a command is an error", () => {
     const wrong: readonly (readonly [Result, Partial<ResponseOptions>])[] = [
       [list, { verb: "remove", format: "table" }],
       [range([]), { format: "table" }],
@@ -394,13 +394,13 @@ describe("alarm", () => {
     expect(shown(none)).toBe("");
   });
 
-  test("json: kinds as numbers", () => {
+  test("json: alarm types as numbers", () => {
     const list = '"alarms":[{"memberID":161,"alarm":1},{"memberID":10276657743932975437,"alarm":2}]';
     expect(shown(alarms, { format: "json" })).toBe(`{${HEADER_JSON},${list}}\n`);
     expect(shown(none, { format: "json" })).toBe(`{${HEADER_JSON}}\n`);
   });
 
-  test("table: a bad feature", () => {
+  test("table: is not supported", () => {
     expect(() => shown(alarms, { format: "table" })).toThrow(CommandError);
   });
 });
@@ -486,14 +486,14 @@ describe("doctor", () => {
     },
   };
 
-  test("members with the same trouble share the advice", () => {
+  test("members with the same health issue share the advice", () => {
     expect(formatHealthIssues([full, slow("n1"), slow("n3")], [], { format: "simple", hex: false })).toBe(
       "critical: n2 is full\n  Compact.\n  compact\n" +
         "warning: log writes are slow at n1\nwarning: log writes are slow at n3\n  Take a faster disk.\n  on n1, n3: ionice\n",
     );
   });
 
-  test("a cluster between two leaders is well, and the text names no leader", () => {
+  test("a cluster in an election is healthy, and no leader is named", () => {
     const now = { isLeader: 0, revision: 7 } as Stats;
     const members = ["n1", "n2"].map((name) => ({ member: { name }, now }) as MemberStats);
     const text = formatHealthIssues([], members, { format: "simple", hex: false });
@@ -515,7 +515,7 @@ describe("doctor", () => {
     expect(cells([now, { ...now, time: 10_000 }])).toEqual(["0", "-", "-", "0.0 ms", "0 %", "50 MB", "20 kB", "-"]);
   });
 
-  test("json: one object for each", () => {
+  test("json: one object per health issue", () => {
     const written = formatHealthIssues([full], [], { format: "json", hex: false });
     expect(written).toBe(
       '{"healthy":false,"issues":[{"id":"DatabaseQuotaLowSpace","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',

@@ -1,4 +1,4 @@
-/** Backups with real processes: the commands of docs/operations/backup-and-restore.md, saved under load, restored, started. */
+/** Backup and restore with real processes, using the commands of docs/operations/backup-and-restore.md. */
 import { execFileSync } from "node:child_process";
 import { existsSync, lstatSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,18 +10,18 @@ import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
 import { openClient, openNode } from "../../support/node.ts";
 
-/** The commands of the page's blocks, without `quorate`. */
+/** The commands in the guide's code blocks, without `quorate`. */
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");
 const COMMANDS = [...PAGE.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
 
-test("saved under load, looked into, restored as three members, started: all is there", async () => {
+test("a snapshot saved under load is inspected, restored as three members, and has all acknowledged writes", async () => {
   const dir = temporaryDir();
   const { launcher, endpoints } = await startCluster(join(dir, "old"));
   const client = await openClient({ endpoints: endpoints.split(",") });
   const { id: lease } = await client.lease.grant(3_000);
   await client.put("leased", "1", { lease });
 
-  // Writers, each with keys of its own: what was acknowledged before the save is in it.
+  // Each writer has its own keys. Writes acknowledged before the save must be in the snapshot.
   let stopped = false;
   const acknowledged: number[] = [];
   const writers = Array.from({ length: 10 }, async (_, w) => {
@@ -71,7 +71,7 @@ test("saved under load, looked into, restored as three members, started: all is 
   launcher.kill("SIGTERM");
   await launcher.ended;
 
-  // The old token is refused, and nothing is made.
+  // The old cluster token is rejected, and nothing is created.
   const base = await freeBlock(6);
   const config = (token: string): string =>
     JSON.stringify({
@@ -112,7 +112,7 @@ test("saved under load, looked into, restored as three members, started: all is 
   await expect(watch.next()).rejects.toMatchObject({ code: "COMPACTED" });
   const written = await anew.put("after", "1", { timeoutMs: 20_000 });
   expect(written.revision).toBe(found.header.revision + 1);
-  // Each member reads up to there first, then tells its hash.
+  // A linearizable read makes each member catch up before it reports its hash.
   const hashes: number[] = [];
   for (const url of urls) {
     await using own = await connect({ endpoints: [url] });
@@ -121,14 +121,14 @@ test("saved under load, looked into, restored as three members, started: all is 
   }
   expect(new Set(hashes).size).toBe(1);
 
-  // The page's other two commands.
+  // The guide's other two commands.
   expect(await run(oneWords!)).toMatchObject({ code: 0 });
   expect(await run(aloneWords!)).toMatchObject({ code: 0 });
   expect(readdirSync(join(dir, "data", "n1"))).toEqual(["lock", "state-1", "tail", "wal"]);
   expect(readdirSync(join(dir, "data", "alone"))).toEqual(["lock", "state-1", "tail", "wal"]);
 });
 
-test("what goes wrong: a named error, etcdctl's exit codes, and nothing changed", async () => {
+test("failures give a specific error and etcdctl's exit code, and change nothing", async () => {
   const dir = temporaryDir();
   const port = await freeBlock(1);
   const away = await quorate(
@@ -152,7 +152,7 @@ test("what goes wrong: a named error, etcdctl's exit codes, and nothing changed"
   expect(readdirSync(dir)).toEqual(["foreign.snap"]);
 });
 
-test("a snapshot replaces no pipe and no device, and a link to another snapshot leaves that one as it was", async () => {
+test("saving replaces no pipe or device, and does not modify the target of a link", async () => {
   const dir = temporaryDir();
   const node = await openNode();
   const save = (file: string) => quorate(["snapshot", "save", file, "--endpoints", node.clientUrl!], { cwd: dir });

@@ -12,7 +12,7 @@ const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 const compareOf = (line: string) => parseTxn(`${line}\n\n\n\n`).compare;
 const opOf = (line: string) => parseTxn(`\n${line}\n\n\n`).success[0];
 
-test("three blocks, each ended by an empty line; the rest is not looked at", () => {
+test("parses three blocks, each ended by an empty line, and ignores the rest", () => {
   const text = '  value("a") = "1" \r\nmod("b") > "2"\n\nput a 2\nget b\n \ndel c\n\nnonsense\n';
   const txn = parseTxn(text);
   expect(txn.compare).toHaveLength(2);
@@ -73,7 +73,7 @@ describe("compares", () => {
     ["a revision beyond what numbers hold", 'mod("a") = "9007199254740993"', "invalid txn compare request"],
     ["a lease that is not hexadecimal", 'lease("a") = "xyz"', "invalid txn compare request"],
     ["an unknown escape", 'value("\\q") = "1"', "malformed comparison"],
-  ])("%s is an error of one line that shows it", (_, line, message) => {
+  ])("%s gives a one-line error that quotes the input", (_, line, message) => {
     const error = thrown(() => compareOf(line));
     expect(error.message).toContain(message);
     expect(error.message).toContain(line);
@@ -154,7 +154,7 @@ test.each([
   ["a double quote that is not closed", 'put "a b'],
   ["a single quote that is not closed", "put 'a b"],
   ["an unknown escape", 'put "\\z" b'],
-])("%s is an error of one line that shows it", (_, line) => {
+])("%s gives a one-line error that quotes the input", (_, line) => {
   const error = thrown(() => opOf(line));
   expect(error.message).toMatch(/^invalid txn request: /);
   expect(error.message).toContain(line);
@@ -173,7 +173,7 @@ describe(`Go's quotes (seed ${testSeed()})`, () => {
     );
   });
 
-  test("any line is parsed or refused in one line", () => {
+  test("any line is parsed or rejected with a one-line error", () => {
     const word = fc.constantFrom(
       ...[
         "put",
@@ -221,13 +221,13 @@ describe(`Go's quotes (seed ${testSeed()})`, () => {
   });
 
   test.each(['"\\400"', '"\\x4"', '"\\ud800"', '"\\U00110000"', '"\\\'"', '"a', '"a\nb"', "a"])(
-    "%j is none",
+    "rejects %j",
     (text) => {
       expect(unquote(text, 0)).toBeUndefined();
     },
   );
 
-  test("what cannot be printed or is no UTF-8 is escaped", () => {
+  test("escapes unprintable characters and invalid UTF-8", () => {
     expect(quote(b("\u007f\u0080\u200b\u{e0001}\ufffd"))).toBe('"\\x7f\\u0080\\u200b\\U000e0001\ufffd"');
     expect(quote(bytes(0xc0, 0x80, 0xed, 0xa0, 0x80, 0xf5))).toBe('"\\xc0\\x80\\xed\\xa0\\x80\\xf5"');
   });

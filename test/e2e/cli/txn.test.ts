@@ -1,10 +1,10 @@
-/** `txn --interactive` and what hangs on leases, with a real member (etcd-semantics 14.2, 14.4). */
+/** `txn --interactive` and lease arguments, against a real member (etcd-semantics 14.2, 14.4). */
 import { expect, test } from "vitest";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 
 const PROMPTS = ["compares:\n", "success requests (get, put, del):\n", "failure requests (get, put, del):\n"] as const;
 
-test("txn --interactive prompts before each block, and tells what is wrong at once", async () => {
+test("txn --interactive prompts before each block, and reports errors immediately", async () => {
   const member = start(["server", "--dir", temporaryDir(), "--listen-client-urls", "ws://127.0.0.1:0", "--json"]);
   await member.until(({ stdout }) => stdout.includes("\n"));
   const { clientUrl } = JSON.parse(member.stdout) as { clientUrl: string };
@@ -25,7 +25,7 @@ test("txn --interactive prompts before each block, and tells what is wrong at on
   expect(await txn("\n \t \n  \n")).toMatchObject({ code: 0, stdout: `${all}SUCCESS\n` });
   expect(JSON.parse((await txn("\n\n\n", "-w", "json")).stdout.slice(all.length))).toMatchObject({ succeeded: true });
 
-  // The first line that is not understood ends it, before the next prompt.
+  // The first invalid line ends the command before the next prompt.
   expect(await txn("value(a) = 1\n\n\n\n")).toMatchObject({ code: 3, stdout: PROMPTS[0] });
   const frob = await txn("\nfrob a\n\n\n");
   expect(frob).toMatchObject({ code: 3, stdout: PROMPTS[0] + PROMPTS[1] });
@@ -37,7 +37,7 @@ test("txn --interactive prompts before each block, and tells what is wrong at on
   });
   expect((await quorate(["get", "a", ...endpoints])).stdout).toBe("a\none\ttwo\n");
 
-  // A lease given in a txn counts, and one that is not there is refused.
+  // A lease given in a txn is attached, and an unknown one is rejected.
   const [, id = ""] = /^lease ([0-9a-f]{16}) /.exec((await quorate(["lease", "grant", "100", ...endpoints])).stdout)!;
   expect(await txn(`\nput leased 1 --lease=${id}\n\n\n`)).toMatchObject({ code: 0, stdout: `${all}SUCCESS\n\nOK\n` });
   expect((await quorate(["lease", "timetolive", id, "--keys", ...endpoints])).stdout).toContain("([leased])");
@@ -47,7 +47,7 @@ test("txn --interactive prompts before each block, and tells what is wrong at on
     stderr: "Error: etcdserver: requested lease not found\n",
   });
   expect(await txn('lease("leased") = "1234"\n\n\nget leased -- \n\n')).toMatchObject({ code: 0 });
-  // An id is 64 bits, the highest too.
+  // An id uses all 64 bits.
   expect(await quorate(["lease", "keep-alive", "fffffffffffffffe", ...endpoints])).toMatchObject({
     code: 0,
     stdout: "lease fffffffffffffffe expired or revoked.\n",

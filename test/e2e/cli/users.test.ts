@@ -1,10 +1,10 @@
-/** `quorate auth`, `user` and `role`: etcdctl's output, from an open store to a closed one. */
+/** `quorate auth`, `user` and `role` print etcdctl's output. */
 import { expect, test } from "vitest";
 import { Node } from "../../../src/node/node.ts";
 import { quorate } from "../../support/cli.ts";
 import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
 
-test("users, roles and permissions, from an open store to a closed one and back", async () => {
+test("manages users, roles and permissions, and enables and disables authentication", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   const endpoints = new URL(node.clientUrl!).host;
   const run = async (line: string, stdin = ""): Promise<string> => {
@@ -48,7 +48,7 @@ test("users, roles and permissions, from an open store to a closed one and back"
   expect(await run("get app/1")).toBe("app/1\nx\n");
 }, 120_000);
 
-test("a command logs in with a token of another program, as etcdctl does", async () => {
+test("a command authenticates with an externally issued token, as etcdctl does", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", jwtKeyFile: jwtKeyFile() });
   const own = node.client();
   await own.request({ kind: "userAdd", name: "root", password: "root" });

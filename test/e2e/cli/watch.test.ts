@@ -12,7 +12,7 @@ test.each<[string, readonly string[]]>([
   expect(splitLine(line)).toEqual(words);
 });
 
-test("a typed line is read as the command line is", () => {
+test("an interactive line is parsed like the command line", () => {
   expect(parseLine(splitLine("watch --prefix --rev 7 --prev-kv a/ -- echo --rev 1"))).toEqual({
     words: ["a/"],
     run: ["echo", "--rev", "1"],
@@ -36,7 +36,7 @@ describe("against a member", () => {
     };
   }
 
-  test("prints events in etcdctl's shape, with what was before", async () => {
+  test("prints events in etcdctl's format, with the previous value", async () => {
     const { client, watch } = await member();
     await client.put("a", "1");
     await client.put("a", "2");
@@ -49,7 +49,7 @@ describe("against a member", () => {
     expect(await running.ended).toMatchObject({ code: 5, stdout: text });
   });
 
-  test("as json, one line a batch", async () => {
+  test("prints one JSON line per watch response", async () => {
     const { client, watch } = await member();
     const { header } = await client.put("a/1", "x");
     await client.delete("a/1");
@@ -76,7 +76,7 @@ describe("against a member", () => {
     expect(running.stdout).toBe(`PUT\na\nsay "x"\nDELETE\na\n\n${lines.join("\n")}\n`);
   });
 
-  test("the key may come from the environment, but not from there and as an argument", async () => {
+  test("takes the key from the environment or an argument, but not both", async () => {
     const { client, endpoints } = await member();
     await client.put("a", "1");
     await client.put("b", "2");
@@ -88,7 +88,7 @@ describe("against a member", () => {
     expect(both.stderr).toContain("QUORATE_WATCH_KEY");
   });
 
-  test("a command that fails ends it", async () => {
+  test("exits when the command fails", async () => {
     const { client, watch } = await member();
     await client.put("a", "1");
     const ran = await watch("a", "--rev", "2", "--", process.execPath, "-e", "process.exit(3)").ended;
@@ -96,7 +96,7 @@ describe("against a member", () => {
     expect(ran.stderr).toContain("error (exit status 3)");
   });
 
-  test("ends when nobody reads it any more, as behind `| head -1`", async () => {
+  test("exits when its stdout is closed, as with `| head -1`", async () => {
     const { client, watch } = await member();
     await client.put("a", "1");
     const running = watch("a", "--rev", "2");
@@ -106,7 +106,7 @@ describe("against a member", () => {
     expect(await running.ended).toMatchObject({ code: 141, stderr: "" });
   });
 
-  test("a compacted start ends it, as the server's word", async () => {
+  test("exits with the server's error if the start revision is compacted", async () => {
     const { client, watch } = await member();
     for (const value of ["1", "2", "3"]) await client.put("a", value);
     await client.compact(4);
@@ -118,7 +118,7 @@ describe("against a member", () => {
     });
   });
 
-  test("typed in: watches gather, bad lines are named, the end of the input ends it", async () => {
+  test("interactive mode adds watches, reports bad lines, and exits at the end of the input", async () => {
     const { typed } = await member();
     const ran = await typed("frob a\nwatch\nwatch a --nope\nwatch a\nprogress\n").ended;
     expect(ran.code).toBe(3);

@@ -1,6 +1,6 @@
 /**
- * The alert rules in `deploy/prometheus` and the panels of the dashboard, against what members export. Each alert's cause is made in the
- * simulator, where an hour takes a moment; `promtool` evaluates the rules on the pages that Prometheus would have read.
+ * Tests the alert rules in `deploy/prometheus` and the dashboard panels against the members' metrics. The simulator
+ * produces each alert's cause on virtual time, and `promtool` evaluates the rules on the scrapes.
  */
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -33,10 +33,10 @@ const root = temporaryDir(afterAll);
 const ETCD_RULES = join(root, "etcd.yml");
 const hasEtcdRules = hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
 
-/** Of the process alone. */
+/** Alerts on process metrics, which the simulator does not have. */
 const PROCESS = ["QuorateEventLoopLag", "QuorateFileDescriptorsLow"];
 
-/** Two worlds with several causes each, and the alerts that these have. */
+/** Two scenarios with several faults each, and the alerts that must fire. */
 const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [
   [
     "a slow disk, a full store, a member that is cut off, leases that are gone and an old certificate",
@@ -82,10 +82,10 @@ const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], sc
 ];
 
 test.skipIf(!hasPromtool)(
-  "no alert fires in an hour of normal load, and each panel shows something",
+  "no alert fires in an hour of normal load, and each panel has data",
   { timeout: 120_000 },
   async () => {
-    // One change of leaders is among it.
+    // The load includes one leader change.
     const load = (cluster: Cluster, second: number): void => {
       for (let i = 0; i < 20; i++) cluster.put(`k${second % 100}/${i}`);
       if (second === 1_800) cluster.moveLeader();
@@ -100,16 +100,16 @@ test.skipIf(!hasPromtool)(
   },
 );
 
-test.skipIf(!hasPromtool).each(TORMENTED)("alerts and findings tell of %s", async (_, firing, scenario) => {
+test.skipIf(!hasPromtool).each(TORMENTED)("alerts and health checks report %s", async (_, firing, scenario) => {
   const scrapes = await watched(scenario);
   scrapes.check(firing, `,alertname=~"${firing.join("|")}"`);
-  // Prometheus still reaches a member that is cut off from the others. They do not.
+  // Prometheus still reaches a partitioned member, but its peers do not.
   const found = firing.map((name) => name.replace(/^Quorate/, "").replace("MemberBehind", "MemberDown"));
   expect([...scrapes.found]).toEqual(expect.arrayContaining(found));
 });
 
 test.skipIf(!hasPromtool)(
-  "QuorateClusterDown fires when no member answers, and when Prometheus knows none any more",
+  "QuorateClusterDown fires when no member responds, and when Prometheus has no targets left",
   () => {
     for (const pages of [NAMES.map((name) => [name, undefined] as const), []]) {
       const scrapes = new Scrapes();
@@ -162,7 +162,7 @@ test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes 
 });
 
 test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fire", () => {
-  // A process that has nearly used up what it may open and works for long at a time, and its page for ten minutes.
+  // A process that is low on file descriptors and blocks its event loop. Its metrics are replayed for ten minutes.
   const program = `
     import { openSync } from "node:fs";
     import { NodeMetrics } from ${JSON.stringify(join(built(), "node/metrics.js"))};
@@ -190,7 +190,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
   scrapes.check(PROCESS, `,alertname=~"${PROCESS.join("|")}"`);
 });
 
-test.skipIf(!hasEtcdRules)("etcd's alert tells of a store that is mostly free space", () => {
+test.skipIf(!hasEtcdRules)("etcd's fragmentation alert fires for a store that is mostly free space", () => {
   const scrapes = new Scrapes([ETCD_RULES]);
   const page = "etcd_mvcc_db_total_size_in_bytes 500000000\netcd_mvcc_db_total_size_in_use_in_bytes 200000000\n";
   for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
@@ -205,7 +205,7 @@ test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
   accepts("check", "config", join(dir, "prometheus.yml"));
 });
 
-test("each alert has its cause here", () => {
+test("every alert is triggered by a test here", () => {
   const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
   firing.push("QuorateStateHashMismatch", "QuorateApplyStalled");
   expect(firing.sort()).toEqual([...alerts].sort());

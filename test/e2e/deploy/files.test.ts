@@ -1,4 +1,6 @@
-/** The files in `deploy`, read by the tools that others use for them. Each tool that is missing is named, and its test skipped. */
+/**
+ * Validates the files in `deploy` with their standard tools. If a tool is missing, its test is skipped with a warning.
+ */
 import { spawnSync } from "node:child_process";
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -27,13 +29,13 @@ test.skipIf(!has("docker-compose"))("docker compose accepts the compose file", (
   accepts("docker-compose", "-f", "deploy/compose.yaml", "config", "--quiet");
 });
 
-test.skipIf(!has("kubernetes-validate"))("the manifests fit the schemas of Kubernetes", () => {
+test.skipIf(!has("kubernetes-validate"))("the manifests match the Kubernetes schemas", () => {
   accepts("kubernetes-validate", "--strict", "--quiet", "deploy/kubernetes/quorate.yaml");
 });
 
 test.skipIf(!has("systemd-analyze"))("systemd accepts the units", () => {
   const dir = temporaryDir();
-  // It wants to see the program.
+  // systemd-analyze checks that the executable exists.
   const program = join(dir, "quorate");
   writeFileSync(program, "#!/bin/sh\n");
   chmodSync(program, 0o755);
@@ -45,7 +47,7 @@ test.skipIf(!has("systemd-analyze"))("systemd accepts the units", () => {
   accepts("systemd-analyze", "verify", ...units);
 });
 
-test("alerts and dashboard name only figures that a member exports", async () => {
+test("alerts and dashboard use only metrics that a member exports", async () => {
   const used = new Set<string>();
   for (const file of ["deploy/prometheus/alerts.yml", "deploy/grafana/quorate.json"]) {
     for (const [name] of readFileSync(file, "utf8").matchAll(/\b(?:etcd|quorate|process)_[a-z_]+[a-z]\b/g))

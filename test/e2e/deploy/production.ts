@@ -1,8 +1,10 @@
 /**
- * `npx tsx test/e2e/deploy/production.ts`: follows docs/operations/deployment.md word for word. Each machine is a set of namespaces with an address, a host name
- * and files of its own. Needs root on Linux, Python, and npm's registry. `ssh`, `scp` and `systemctl` are stand-ins.
+ * `npx tsx test/e2e/deploy/production.ts`: executes docs/operations/deployment.md literally. Each machine is a set of
+ * Linux namespaces with its own address, host name and files. Needs root on Linux, Python, and npm's registry. `ssh`,
+ * `scp` and `systemctl` are stubs.
  *
- * The clone has what is committed. With `-- --from COMMIT` the cluster begins with that release, and the upgrade is a real one.
+ * The clone contains only committed files. With `-- --from COMMIT` the cluster starts on that release, so the upgrade
+ * is real.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -64,7 +66,7 @@ async function build(): Promise<void> {
   await must("git", ["clone", "--quiet", resolve("."), "."]);
   await must("git", ["reset", "--quiet", "--hard", values.from]);
   tool("systemctl", readFileSync("test/e2e/deploy/systemctl.py", "utf8"));
-  // The machines reach each other and nobody else, but npm needs its registry.
+  // The machines reach only each other, but npm needs its registry.
   tool("npm", `#!/bin/sh\nexec nsenter -t ${process.pid} -n "${await found("npm")}" "$@"\n`);
   const enter = `nsenter -t "$(cat "${root}/machines/$host")" -m -u -n sh -c`;
   tool("ssh", `#!/bin/sh\nhost=$1; shift\nexec ${enter} "cd; $*"\n`);
@@ -93,7 +95,7 @@ async function inSpace(name: string, spaces: string, script: string): Promise<vo
 
 const addresses = new Map<string, string>();
 
-/** An empty machine. A name that had one already now leads to the new one. */
+/** Adds an empty machine. If the host name was in use, it now resolves to the new machine. */
 async function addMachine(host: string): Promise<void> {
   const number = addresses.size + (addresses.has(host) ? 10 : 1);
   addresses.set(host, `10.77.0.${number}`);
@@ -125,7 +127,7 @@ async function addMachine(host: string): Promise<void> {
   }
 }
 
-/** As if its power were cut and its disk burnt. */
+/** Simulates the loss of a machine and its disk. */
 async function lose(host: string): Promise<void> {
   process.kill(Number(readFileSync(join(root, host, "quorate.service"), "utf8")), "SIGKILL");
   const machine = machines.get(`${host}.example.org`)!;
@@ -136,7 +138,7 @@ async function lose(host: string): Promise<void> {
   await addMachine(host);
 }
 
-/** What somebody types there, in a terminal that stays open. It ends with the first command that fails. */
+/** Runs a script on the host, as in a terminal session. Stops at the first command that fails. */
 async function type(host: string, script: string): Promise<Ran> {
   const env = {
     PATH: `${root}/bin:${process.env.PATH}`,
@@ -156,7 +158,7 @@ interface Step {
   readonly script: string;
 }
 
-/** By section. What a section repeats of others is among its own steps. */
+/** The steps of each section, including those that it repeats from other sections. */
 function read(page: string): Map<string, Step[]> {
   const sections = new Map<string, Step[]>();
   let steps: Step[] = [];
@@ -177,14 +179,14 @@ function read(page: string): Map<string, Step[]> {
   return sections;
 }
 
-/** What happens before somebody opens the page at this section. */
+/** What happens before the operator follows each section. */
 const EVENTS: Readonly<Record<string, () => Promise<unknown>>> = {
-  // The timer has saved others before.
+  // The timer has saved earlier backups.
   "Renew the certificates": () => type("n1", "touch /var/lib/quorate/backups/20200101-0000.snap"),
   "Replace a failed machine": () => lose("n3"),
 };
 
-/** Whether each member shows its new certificate. */
+/** Checks that each member serves its new certificate. */
 const SHOWN = `
   const { readFileSync } = require("node:fs");
   const { connect } = require("node:tls");
@@ -226,7 +228,7 @@ async function follow(): Promise<void> {
   if (!last.endsWith("greeting\nhello\n")) throw new Error(`the restored cluster does not have the key:\n${last}`);
 }
 
-/** Every process that lives in one of the machines, and nothing else. */
+/** Stops every process in the machines, and no other. */
 async function end(): Promise<void> {
   for (const [name, child] of machines) {
     const host = name.replace(".example.org", "");

@@ -58,7 +58,7 @@ const BUILDS = {
     }
     writeFileSync(outfile, code);
   },
-  /** No bundler: hosting platforms deploy the files that it finds. */
+  /** Not a bundler: hosting platforms deploy the files that it traces. */
   nft: async () => {
     const { nodeFileTrace } = await load("@vercel/nft");
     const base = dirname(program);

@@ -1,4 +1,7 @@
-/** The packed file, as users install it, on each runtime and in the output of each bundler. `program.mjs` does the same everywhere. */
+/**
+ * Tests the npm tarball as users install it, on each runtime and with each bundler. `program.mjs` is the same
+ * everywhere.
+ */
 import {
   cpSync,
   existsSync,
@@ -19,7 +22,7 @@ import { binaryOf, installed, nodeOf } from "../../support/registry.ts";
 
 const project = temporaryDir(afterAll);
 const program = join(project, "program.mjs");
-/** Paths of the files in it. */
+/** The paths of the files in the tarball. */
 let packed: readonly string[] = [];
 
 beforeAll(async () => {
@@ -27,7 +30,7 @@ beforeAll(async () => {
   cpSync(join(ROOT, "test/e2e/package/program.mjs"), program);
 });
 
-/** Each keeps its data in a folder of its own. */
+/** Each test has its own data directory. */
 function folder(name: string): string {
   const dir = join(project, name);
   mkdirSync(dir);
@@ -63,13 +66,13 @@ it("installs no package that it bundles, and loads each dependency", () => {
   expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
 });
 
-it("contains the pages that its messages refer to", () => {
+it("contains the docs that its error messages refer to", () => {
   const pages = new Set(bundledCode().match(/\bdocs\/[\w/-]+\.md/g));
   expect(pages.size).toBeGreaterThan(0);
   expect([...pages].filter((page) => !packed.includes(page))).toEqual([]);
 });
 
-it("makes certificates, and speaks TLS", async () => {
+it("creates certificates and serves TLS", async () => {
   const dir = folder("tls");
   expect(await run(dir, "npx", "quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
   const tls = `import { connect, Node } from "quorate";
@@ -84,7 +87,7 @@ it("makes certificates, and speaks TLS", async () => {
   expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
 });
 
-it("is a small download, and no tool that checks packages finds a fault", { timeout: 600_000 }, async ({ skip }) => {
+it("is a small download, and passes publint and attw", { timeout: 600_000 }, async ({ skip }) => {
   const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
   expect(statSync(file).size).toBeLessThan(900_000);
   const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
@@ -95,7 +98,7 @@ it("is a small download, and no tool that checks packages finds a fault", { time
   expect(checked).toContain("No problems found");
 });
 
-it("compiles with a new compiler, whatever the options say about types", { timeout: 600_000 }, async ({ skip }) => {
+it("type-checks with a recent TypeScript, under any `types` setting", { timeout: 600_000 }, async ({ skip }) => {
   const tools = await installed("typescript@7.1.2", "@types/node@26.6.12");
   if (tools === undefined) return skip("needs typescript from npm's registry");
   const tsc = join(tools, "node_modules/.bin/tsc");
@@ -112,7 +115,7 @@ it("compiles with a new compiler, whatever the options say about types", { timeo
   expect(await compile()).toBe("");
   expect(await run(app, join(ROOT, "node_modules/.bin/tsx"), "app.ts")).toBe("hello\nI hold the lock\n");
 
-  // A page has no types of Node.js.
+  // A browser project has no Node.js types.
   rmSync(join(app, "node_modules"), { recursive: true });
   writeFileSync(
     join(app, "app.ts"),
@@ -121,7 +124,7 @@ it("compiles with a new compiler, whatever the options say about types", { timeo
   expect(await compile()).toBe("");
 });
 
-it("has files that call each other directly: a getter between them would run at each call", () => {
+it("has CommonJS chunks that call each other directly, without a getter per call", () => {
   const parts = join(project, "node_modules/quorate/dist/cjs");
   for (const file of readdirSync(parts)) {
     expect(readFileSync(join(parts, file), "utf8")).not.toMatch(/\bimport_chunk_\w+\.\w/);
@@ -131,17 +134,14 @@ it("has files that call each other directly: a getter between them would run at 
 it.each([
   ["quorate", "Node.open({ nmae: 1 })", "the configuration is invalid: unknown option nmae"],
   ["quorate/client", "connect({ endpoints: 1 })", "the configuration is invalid: endpoints must be"],
-])(
-  "ends a program with the message of the error, not with a line of minified code: %s",
-  async (name, call, message) => {
-    const dir = folder(name.replace("/", "-"));
-    writeFileSync(join(dir, "program.mjs"), `import * as quorate from "${name}";\nawait quorate.${call};`);
-    const { stderr } = await run(dir, "node", "program.mjs").catch((error) => error);
-    expect(stderr).toMatch(new RegExp(`^\\s*\\w+( \\[StoreError\\])?: quorate: ${message}`));
-  },
-);
+])("an uncaught error prints its message, not a line of minified code: %s", async (name, call, message) => {
+  const dir = folder(name.replace("/", "-"));
+  writeFileSync(join(dir, "program.mjs"), `import * as quorate from "${name}";\nawait quorate.${call};`);
+  const { stderr } = await run(dir, "node", "program.mjs").catch((error) => error);
+  expect(stderr).toMatch(new RegExp(`^\\s*\\w+( \\[StoreError\\])?: quorate: ${message}`));
+});
 
-it("shows classes and private methods in stack traces by their names", async () => {
+it("keeps the names of classes and private methods in stack traces", async () => {
   const dir = folder("names");
   const late = `import { connect } from "quorate";
     const client = await connect({ endpoints: "127.0.0.1:1" });
@@ -155,7 +155,7 @@ it("shows classes and private methods in stack traces by their names", async () 
   expect(bundledCode()).not.toMatch(/\bthis\.#\w\(/);
 });
 
-// Beside each other, because most of each is waiting for the registry; so each may take as long as all.
+// These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const PATIENT = { timeout: 600_000 };
 it.concurrent.for([
   ["Node.js 20, which built it", async () => process.execPath],
@@ -190,7 +190,7 @@ it.concurrent.for([
   ["ncc", () => installed(...TOOLS)],
   ["nft", () => installed(...TOOLS)],
 ] as const)(
-  "what %s makes of a program runs elsewhere",
+  "an application bundled with %s runs in another directory",
   PATIENT,
   async ([tool, find, ...beside], { skip, onTestFinished }) => {
     const tools = await find();

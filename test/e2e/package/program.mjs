@@ -1,4 +1,7 @@
-/** What the installed package does on each runtime, and in each bundle. Arguments say how `quorate` is run there; a bundle has none. */
+/**
+ * Exercises the installed package on each runtime and in each bundle. The arguments give the command that runs
+ * `quorate`. A bundle gets none.
+ */
 import { execFile } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
 import { writeFileSync } from "node:fs";

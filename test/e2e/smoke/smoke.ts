@@ -1,6 +1,6 @@
 /**
- * `npm run test:smoke`: what a user does first, with real processes and real files. It needs no shell and no tool besides Node.js, so it
- * runs on Linux, macOS and Windows alike. The steps build on each other, and the first failure ends the run.
+ * The smoke test (`npm run test:smoke`): a new user's first steps, with real processes and files. It needs only
+ * Node.js, so it runs on Linux, macOS and Windows. The steps build on each other, and the first failure ends the run.
  */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
@@ -16,7 +16,7 @@ import { isFree } from "../../../src/platform/node/ports.ts";
 import { isWindows } from "../../../src/platform/node/windows.ts";
 import { outgrowFirstSegment } from "../../support/segments.ts";
 
-/** Only ends a hang. */
+/** Only catches hangs. */
 const STEP_LIMIT_MS = 180_000;
 const POLL_MS = 50;
 

@@ -1,11 +1,11 @@
-/** What a store of an earlier release holds, and must still hold in each later one. */
+/** The contents of an earlier release's store, which every later release must preserve. */
 import { toHex } from "../../../src/base/bytes.ts";
 import type { Client } from "../../../src/index.ts";
 import { PASSWORD } from "../../support/users.ts";
 
 export const ROOT = { username: "root", password: PASSWORD };
 
-/** The answers to these questions, as JSON without what changes at each start. */
+/** Reads the store's contents as JSON, without the fields that change at each start. */
 export async function contentsOf(client: Client, revisions: readonly number[]): Promise<unknown> {
   const all = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
   const ask = client.request.bind(client);

@@ -1,9 +1,9 @@
 /**
- * Makes the recordings of a release: `npx tsx test/e2e/upgrade/record.ts 0.1.0`. They lie in the repository as that release wrote them, and are
- * never made again.
+ * Records the on-disk fixtures of a release: `npx tsx test/e2e/upgrade/record.ts 0.1.0`. They are committed as that
+ * release wrote them, and never regenerated.
  *
- * The data directory is that of a member which was killed. Its first life left a state on the disk, and its second one a log with every kind
- * of entry.
+ * The data directory is that of a killed member. Its first run left a flushed state, and its second a WAL with every
+ * kind of entry.
  */
 import { execFileSync, fork } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -55,7 +55,7 @@ async function live(made: string): Promise<never> {
   return await new Promise(() => {});
 }
 
-/** Every kind of write but those for users. */
+/** Every kind of write except auth changes. */
 async function writeAll(client: Client, prefix: string): Promise<void> {
   const key = (name: string): string => prefix + name;
   const lease = await client.lease.grant(1_000_000_000, { id: leaseId(BigInt(prefix.length)) });

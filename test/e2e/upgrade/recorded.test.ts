@@ -1,4 +1,4 @@
-/** Data directories and backups lie here as each release wrote them. Every later one must read them. */
+/** Backward compatibility: every later release must read the data directories and backups recorded here. */
 import { execFileSync } from "node:child_process";
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,14 +16,14 @@ test("there is at least one recording", () => {
   expect(recordings.length).toBeGreaterThan(0);
 });
 
-test.each(recordings)("%s: a killed member's directory and a backup have all that they had", async (name) => {
+test.each(recordings)("%s: a killed member's directory and a backup keep their contents", async (name) => {
   const dir = temporaryDir();
   mkdirSync(dir, { recursive: true });
   execFileSync("tar", ["-xzf", join(here, name), "-C", dir]);
   const { revisions, contents } = JSON.parse(readFileSync(join(dir, "contents.json"), "utf8"));
   await restoreSnapshot({ file: join(dir, "backup.snap"), dir: join(dir, "restored"), bumpRevision: 0 });
   for (const place of ["data", "restored"]) {
-    // The second start reads what the first one made of it.
+    // The second start reads what the first one wrote.
     for (const start of [1, 2]) {
       await using node = await Node.open({ dir: join(dir, place), listenClientUrl: "ws://127.0.0.1:0" });
       await using client = await connect({ endpoints: node.clientUrl, ...ROOT });

@@ -1,6 +1,6 @@
 /**
- * A cluster with TLS and users gets this build, one member after the other, and then goes back to the build whose formats are frozen, while
- * programs of both builds read, write and watch.
+ * Rolling upgrade and downgrade. A cluster with TLS and authentication moves from the build whose formats are frozen to
+ * this build and back, while clients of both builds read, write and watch.
  */
 import { spawnSync } from "node:child_process";
 import { symlinkSync, writeFileSync } from "node:fs";
@@ -26,7 +26,7 @@ function run(cwd: string, command: string, ...args: readonly string[]): boolean 
   return spawnSync(command, args, { cwd, stdio: ["ignore", "ignore", "inherit"] }).status === 0;
 }
 
-/** Returns the build's folder. */
+/** Returns the build's directory. */
 function frozenBuild(): string {
   const dir = join(folder, "frozen");
   expect(run(root, "git", "clone", "--quiet", "--shared", "--no-checkout", root, dir)).toBe(true);
@@ -36,7 +36,7 @@ function frozenBuild(): string {
   return join(dir, "dist");
 }
 
-/** Writes one number after the other to a key of its own until it is stopped. Returns the last number. */
+/** Writes increasing numbers to a key until it is stopped. Returns the last number. */
 async function count(client: Client, key: string, signal: AbortSignal): Promise<number> {
   let last = 0;
   while (!signal.aborted) {
@@ -47,7 +47,7 @@ async function count(client: Client, key: string, signal: AbortSignal): Promise<
   return last;
 }
 
-/** Sees each number of a key once, and in order, until the last one. */
+/** Checks that a watch sees each number once and in order, up to the last one. */
 async function follow(client: Client, key: string, last: Promise<number>): Promise<void> {
   let seen = 0;
   let end = Number.POSITIVE_INFINITY;
@@ -63,7 +63,7 @@ async function follow(client: Client, key: string, last: Promise<number>): Promi
   }
 }
 
-test("upgraded and taken back under load, no program sees an error, and nothing is lost", async ({ skip }) => {
+test("a rolling upgrade and downgrade under load causes no client error and loses nothing", async ({ skip }) => {
   if (!run(root, "git", "cat-file", "-e", `${FROZEN_COMMIT}^{commit}`)) skip("needs the repository's history");
   const dist = frozenBuild();
   const certificates = join(folder, "certs");
@@ -115,7 +115,7 @@ test("upgraded and taken back under load, no program sees an error, and nothing 
       member.kill("SIGTERM");
       expect(await member.ended).toMatchObject({ code: 0 });
       await launch(name, main);
-      // It has caught up once it answers a read that asks the leader.
+      // The member has caught up once it serves a linearizable read.
       await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
       await client.get("count/0", { timeoutMs: 60_000 });
       if (stop.signal.aborted) break;

@@ -1,11 +1,11 @@
-/** `npm run release` in a small repository, whose origin is a folder. */
+/** `npm run release` in a small repository whose origin is a local directory. */
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";
 
-test("a release has its version everywhere, and its tag starts the publication", () => {
+test("a release sets its version everywhere, and its tag triggers publishing", () => {
   const dir = temporaryDir();
   const [origin, clone] = [join(dir, "origin"), join(dir, "clone")];
   const git = (...args: readonly string[]) => execFileSync("git", ["-C", clone, ...args], { encoding: "utf8" }).trim();

@@ -35,7 +35,7 @@ export class CheckedCluster extends SimulatedCluster {
   }
 
   override start(name: string): void {
-    // A member removes a segment of long values when all these values were moved or dropped.
+    // A member removes a value log segment when all its values were moved or dropped.
     const onStep: MemoryDisk["onStep"] = (what, path) => {
       if (what === "begin rename" && path.startsWith("values/")) this.counters.count("removal of moved values");
     };

@@ -48,7 +48,7 @@ describe("leases", () => {
     });
   });
 
-  test("where nothing delays it, late is a violation too", () => {
+  test("with `mostLateMs`, a late expiry is a violation too", () => {
     const late = life({ seen: [key(4_100, true)] });
     expect(checkLeases([late], { mostLateMs: 1_200 })).toEqual({ verdict: "ok" });
     expect(checkLeases([late], { mostLateMs: 1_000 })).toMatchObject({ verdict: "violation" });

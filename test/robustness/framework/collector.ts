@@ -5,9 +5,9 @@ import type { WatchedEvent } from "./checkers/watches.ts";
 /** Options of `Collector`. */
 interface CollectorOptions {
   readonly clock: Clock;
-  /** The newest revision. Undefined if no member can answer. */
+  /** The newest revision. Undefined if no member responds. */
   readonly newest: () => Promise<number | undefined>;
-  /** Returns all watched keys at a revision. If it returns `undefined`, the collector asks again later. */
+  /** Returns all watched keys at a revision. If it returns `undefined`, the collector retries later. */
   readonly read: (revision: number) => Promise<readonly HistoryKeyValue[] | undefined>;
 }
 

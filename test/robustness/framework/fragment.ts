@@ -1,13 +1,13 @@
 /**
- * Finds the smallest part of a history that still shows a violation. Each step only removes information: an operation,
- * or the answer to a write. That cannot cause a violation, so a violation that remains is real.
+ * Shrinks a history to the smallest part that still shows a violation. Each step only removes information: an
+ * operation, or the response to a write. That cannot cause a violation, so a violation that remains is real.
  */
 import type { Verdict } from "../../../src/testing/checkers/verdict.ts";
 import { describeOperation, type Operation } from "../../../src/testing/history.ts";
 
 type Check = (operations: readonly Operation[]) => Verdict;
 
-/** The most calls of the checker, because each may take long. */
+/** The maximum calls of the checker, because each may be slow. */
 const CHECKS_MAX = 300;
 const LINES_MAX = 60;
 
@@ -17,7 +17,7 @@ function shrink(operations: readonly Operation[], check: Check): readonly Operat
   const broken = (some: readonly Operation[]): boolean => left-- > 0 && check(some).verdict === "violation";
   if (!broken(operations)) return operations;
 
-  // First find the shortest beginning that shows the violation. Operations that end later count as unanswered.
+  // First find the shortest prefix that shows the violation. Operations that complete later get an unknown outcome.
   const ends = operations.map(({ returned }) => returned).filter((at) => at !== Infinity);
   ends.sort((a, b) => a - b);
   const until = (at: number): readonly Operation[] =>
@@ -34,8 +34,8 @@ function shrink(operations: readonly Operation[], check: Check): readonly Operat
   let kept = ends.length === 0 ? operations : until(ends[high]!);
   if (!broken(kept)) kept = operations;
 
-  // Then remove reads and refused operations. Keep other writes, but without their answers, because these writes may
-  // have happened.
+  // Then remove reads and rejected operations. Keep other writes without their responses, because they may have been
+  // applied.
   const without = (operation: Operation): Operation | undefined => {
     const reads = operation.request.kind === "get";
     return operation.outcome === "fail" || reads ? undefined : unanswered(operation);

@@ -22,33 +22,33 @@ import { ONCE_PREFIX, OnceWorkload, onceEffect } from "./workloads/once.ts";
 import { RIGHTS_USERS, RightsWorkload } from "./workloads/rights.ts";
 import { changesOf, type Workload } from "./workloads/workload.ts";
 
-/** One verdict for each promise. */
+/** One verdict for each guarantee. */
 export type Verdicts = Readonly<Record<string, Verdict>>;
 
-/** Where a workload runs. */
+/** The environment of a workload. */
 export interface Scene {
   readonly clock: Clock;
   readonly random: (label: string) => RandomSource;
   readonly clients: readonly Client[];
   /**
-   * Opens more clients. Each has a machine of its own: `NAME0`, `NAME1` and so on. With a `user`, the clients log in as
-   * this user.
+   * Opens more clients. Each has its own machine: `NAME0`, `NAME1` and so on. With a `user`, the clients authenticate
+   * as this user.
    */
   readonly open: (name: string, count: number, user?: Credentials) => Promise<readonly Client[]>;
   /** Pauses or resumes a client's machine. Absent if it cannot be paused. */
   readonly pause?: (machine: string, isPaused: boolean) => void;
   readonly note: (note: string, detail: string) => void;
   readonly onCall: (call: CallRecord) => void;
-  /** The kinds of faults that may strike. */
+  /** The kinds of faults that may be injected. */
   readonly faults: () => readonly string[];
   /** How late the timers of a machine may fire, in milliseconds. 0 on virtual time. */
   readonly slackMs: number;
 }
 
 export interface Load {
-  /** `stop` resolves once every call is answered. */
+  /** `stop` resolves once every call has completed. */
   readonly workload: Workload;
-  /** Starts the faults that strike clients, such as pauses. */
+  /** Starts the faults on the client side, such as pauses. */
   start?(): void;
   /** Called after the faults, while the workload still runs. Checks that every client makes progress. */
   resume?(): Promise<Verdicts>;
@@ -61,7 +61,7 @@ export interface Load {
 
 /** How long a lease may last if nobody renews it: the longest TTL, an election, and two seconds. */
 const LEASES_MS = 6_000 + 1_000 + 2_000;
-/** Without faults, a lease ends at most this long after its deadline. */
+/** Without faults, a lease expires at most this long after its deadline. */
 const LATE_MS = 1_250;
 /** How long a contender may wait for the lock. It waits a whole TTL for each holder that crashed before it. */
 const PROGRESS_MS = 90_000;
@@ -85,7 +85,7 @@ export const KEEPS_PAST: ReadonlySet<string> = new Set([
   ...["watches", "once", "lock", "election", "lock-service", "election-service", "rights"],
 ]);
 
-/** Turns an error of a check into a violation, because members must answer the requests of the check. */
+/** Turns an error of a check into a violation, because members must serve the check's requests. */
 export function answered(checking: Promise<Verdicts>): Promise<Verdicts> {
   return checking.catch((error: unknown) => ({ "checks are answered": violation(String(error)) }));
 }
@@ -145,7 +145,7 @@ async function once(scene: Scene): Promise<Load> {
 }
 
 /**
- * Pauses clients now and then, so that answers and time-outs come while they are paused. Returns a function that ends
+ * Pauses clients at random, so that responses and timeouts arrive while they are paused. Returns a function that stops
  * the pauses.
  */
 function pauseClients({ clock, clients, pause, random }: Scene): () => void {
@@ -198,8 +198,8 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
       });
       return {
         ...guarded,
-        // If the leader's clock runs fast, a lease may end early. Then there are two holders, and only the guards of
-        // their writes help.
+        // If the leader's clock runs fast, a lease may expire early. Then there are two holders, and only fencing
+        // protects their writes.
         ...(scene.faults().includes("fast clock") || alone === undefined ? {} : { "one holder at a time": alone }),
         ...(observers.length === 0
           ? {}

@@ -1,4 +1,4 @@
-/** The checkers of elections and configs find what was planted. */
+/** The election and config checkers detect injected violations. */
 import { describe, expect, test } from "vitest";
 import { broken } from "../../support/verdicts.ts";
 import { type ConfigRecord, type ConfigSight, type ConfigWrite, checkConfig } from "./checkers/config.ts";
@@ -9,7 +9,7 @@ describe("observers of an election", () => {
   const values = new Set(["a", "a2", "b"]);
   const check = (...observed: readonly Observation[]) => checkObservations({ one: [], two: observed }, values);
 
-  test("leaders in their order, also where a candidate spoke first: ok", () => {
+  test("leaders in order, also if a candidate wrote its value early: ok", () => {
     expect(check(seen(2, 2, "a"), seen(2, 9, "a2"), seen(5, 5, "b"))).toEqual({ verdict: "ok" });
   });
   test.each<[string, readonly Observation[], string]>([
@@ -91,7 +91,7 @@ describe("configs", () => {
     expect(found[promise]).toContain(message);
   });
 
-  test("one that stays behind, or was not told of an invalid end: violation", () => {
+  test("a watcher that stays behind, or misses a final invalid value: violation", () => {
     expect(check([value(7, "ok 7")], { current: "ok 6" })).toHaveProperty(["configs end on the newest"]);
     expect(check([value(7, "ok 7")], { endsInvalid: true })).toHaveProperty(["configs end on the newest"]);
     expect(check([], { current: undefined })).toHaveProperty(["configs end on the newest"]);

@@ -17,7 +17,7 @@ export interface RunSummary {
   readonly verdicts: Readonly<Record<string, Verdict>>;
   readonly operations: Readonly<Record<string, number>>;
   readonly errors: Readonly<Record<string, number>>;
-  /** How often each kind of fault struck. */
+  /** How often each kind of fault was injected. */
   readonly faults: Readonly<Record<string, number>>;
   readonly rareEvents: Readonly<Record<string, number>>;
   /** Faults that this machine does not allow, with the reason. */
@@ -32,7 +32,9 @@ const RATE = 90;
 const ROW = 26;
 const BAND_ROW = 16;
 const GAP = 22;
-/** The most points in the chart. If there are more operations, some are left out, mostly fast ones that succeeded. */
+/**
+ * The maximum points in the chart. If there are more operations, some are left out, mostly fast ones that succeeded.
+ */
 const POINTS_MAX = 6_000;
 
 interface Point {

@@ -1,6 +1,6 @@
 /**
- * What a run leaves, the same for both harnesses: `history.jsonl`, `faults.jsonl`, `run.json` and `report.html`. The
- * page is made from the texts of the others, so it can be made again from a folder that somebody sends.
+ * The output of a run, the same for both harnesses: `history.jsonl`, `faults.jsonl`, `run.json` and `report.html`. The
+ * report is rendered from the other files, so it can be regenerated from a directory that a user sends.
  */
 
 import { mkdirSync, writeFileSync } from "node:fs";

@@ -1,4 +1,6 @@
-/** Checkers of single workloads: each is fed a history that is right, and ones that are wrong in the way it is there for. */
+/**
+ * The checkers of single workloads. Each gets a correct history, and histories with the violations that it must detect.
+ */
 
 import { describe, expect, test } from "vitest";
 import type { HistoryOpResult, HistoryRequest, HistoryResult, Operation } from "../../../src/testing/history.ts";
@@ -47,7 +49,7 @@ describe("checkAppend", () => {
     txn([60, 70], { x: "1,2", y: "1" }),
   ];
 
-  test("accepts what one order explains, and unknown appends that happened or not", () => {
+  test("accepts a serializable history, whether or not unknown appends were applied", () => {
     const unknown = txn([15, Infinity], { x: "" }, ["x", "1,9"], "unknown");
     expect(checkAppend(good)).toEqual({ verdict: "ok" });
     expect(checkAppend([...good, unknown])).toEqual({ verdict: "ok" });
@@ -123,12 +125,12 @@ describe("checkSet", () => {
     );
   const added = [add("e1", "ok"), add("e1,e2", "ok", false), add("e1,e3", "unknown"), add("e1,e4", "fail")];
 
-  test("wants what was added, and lets the unknown be there or not", () => {
+  test("requires acknowledged elements, and allows unknown ones either way", () => {
     expect(checkSet(added, new Map([["set/0", "e1"]]))).toEqual({ verdict: "ok" });
     expect(checkSet(added, new Map([["set/0", "e1,e3"]]))).toEqual({ verdict: "ok" });
   });
 
-  test("finds a lost element, and ones that came of a comparison that failed and of a refusal", () => {
+  test("finds a lost element, and elements from a failed comparison or a rejected write", () => {
     expect(checkSet(added, new Map())).toMatchObject({ message: expect.stringContaining("e1 was added") });
     expect(checkSet(added, new Map([["set/0", "e1,e2"]]))).toMatchObject({
       message: expect.stringContaining("e2 was refused"),
@@ -143,11 +145,11 @@ describe("checkUniqueIds", () => {
   const id = (at: readonly [number, number], revision: number): Operation =>
     operation(at, { kind: "put", key: "id0", value: "v" }, { member: "1", revision, kind: "put" });
 
-  test("accepts ids that rise with time", () => {
+  test("accepts ids that increase with time", () => {
     expect(checkUniqueIds([id([0, 9], 3), id([5, 20], 2), id([21, 30], 4)])).toEqual({ verdict: "ok" });
   });
 
-  test("finds one id twice, and one that goes back", () => {
+  test("finds a duplicate id, and a decreasing one", () => {
     expect(checkUniqueIds([id([0, 9], 3), id([5, 20], 3)])).toMatchObject({
       message: "two writes were given the id 3",
     });
@@ -163,7 +165,7 @@ describe("checkBank", () => {
       { member: "1", revision: 2, kind: "get", kvs: amounts.map((amount, i) => kv(`bank/${i}`, `${amount}`)) },
     );
 
-  test("money that only moves is kept; before the accounts are opened there is none", () => {
+  test("accepts a constant total, and no accounts before they are opened", () => {
     expect(checkBank([look(), look(100, 100), look(150, 50)], 200, 2)).toEqual({ verdict: "ok" });
   });
 
@@ -197,7 +199,7 @@ describe("checkAvailability", () => {
     return records;
   };
 
-  test("silence is fine while there is no majority, or none that lasts", () => {
+  test("allows unavailability without a stable quorum", () => {
     const parted = [
       health(0, "a", "b"),
       health(2_000, "a"),
@@ -215,7 +217,7 @@ describe("checkAvailability", () => {
     ).toEqual({ verdict: "ok" });
   });
 
-  test("silence beside a steady majority is a violation, and says which", () => {
+  test("unavailability with a stable quorum is a violation that names its members", () => {
     const silent = [health(0, "a", "b", "c"), health(3_000, "a", "b"), ...often(0, 4_000), ...often(6_000, 10_000)];
     expect(checkAvailability(silent, options)).toMatchObject({
       verdict: "violation",
@@ -223,7 +225,7 @@ describe("checkAvailability", () => {
     });
   });
 
-  test("silence to the very end counts", () => {
+  test("unavailability until the end of the run is a violation", () => {
     expect(checkAvailability([health(0, "a", "b"), ...often(0, 8_000)], options)).toMatchObject({
       verdict: "violation",
     });
@@ -236,10 +238,10 @@ describe("HashAgreement", () => {
     for (const [member, applied, stateHash] of samples) agreement.add({ member, time: 0, applied, stateHash });
     return agreement.verdict().verdict;
   };
-  test("equal hashes at equal index agree, whatever stands elsewhere", () => {
+  test("accepts equal hashes at the same index, whatever the other indexes have", () => {
     expect(verdict(["1", 5, "x"], ["2", 5, "x"], ["2", 6, "y"])).toBe("ok");
   });
-  test("different hashes at one index are a violation, of one member across a restart too", () => {
+  test("different hashes at one index are a violation, also for one member across a restart", () => {
     expect(verdict(["1", 5, "x"], ["2", 5, "y"])).toBe("violation");
     expect(verdict(["1", 5, "x"], ["1", 5, "y"])).toBe("violation");
   });

@@ -32,14 +32,14 @@ const record = (segments: readonly WatchSegment[], more: Partial<WatchedRecord> 
   ...more,
 });
 
-/** The promises that it breaks. */
+/** The guarantees that it violates. */
 function broken(watched: WatchedRecord): string[] {
   return Object.entries(checkWatches([watched], HAPPENED)).flatMap(([promise, { verdict }]) =>
     verdict === "ok" ? [] : [promise.replace("watches are ", "")],
   );
 }
 
-describe("what holds", () => {
+describe("valid watches", () => {
   test.each<[string, WatchedRecord]>([
     ["nothing told", record([segment(1)])],
     ["everything", record([segment(1, [A2], [A3, B3, A4], [B5])])],
@@ -56,7 +56,7 @@ describe("what holds", () => {
   });
 });
 
-describe("what does not", () => {
+describe("violations", () => {
   test.each<[string, WatchedRecord, string]>([
     ["an earlier revision after a later one", record([segment(1, [A2], [A4], [A3, B3])]), "ordered"],
     [
@@ -111,20 +111,20 @@ test.each<[string, WatchSegment]>([
 });
 
 describe("compaction", () => {
-  /** Told up to 2, then that everything below 4 is gone, and from 4 on again. */
+  /** Events up to revision 2, then a compaction error, and events again from 4 on. */
   const passedOver = (compacted: number, start: number): WatchedRecord =>
     record([{ ...segment(1, [A2]), compacted }, segment(start, [A4, B5])]);
 
-  test("a watch may pass over what was compacted away, and goes on exactly there", () => {
+  test("a watch may skip compacted revisions, and must resume exactly at the compact revision", () => {
     expect(broken(passedOver(4, 4))).toEqual([]);
     expect(broken(passedOver(4, 5))).toContain("resumable");
   });
 
-  test("a watch that had nothing to lose must not be told of a compaction", () => {
+  test("a watch that missed nothing must not fail with a compaction", () => {
     expect(broken(passedOver(3, 3))).toContain("resumable");
   });
 
-  test("a value before an event may be missing below the compaction, and nowhere else", () => {
+  test("a previous value may be missing only below the compaction", () => {
     const bare = record([segment(4, [deletion(4, "a"), B5])]);
     const verdict = (compactedTo: number) => checkWatches([bare], HAPPENED, { compactedTo })["watches are reliable"];
     expect(verdict(4)).toEqual({ verdict: "ok" });

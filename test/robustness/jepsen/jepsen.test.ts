@@ -18,7 +18,7 @@ const jepsen = (...args: readonly string[]): Promise<Ran> =>
   quorate(args, { cwd: root, program: [...RUN_TS, "test/robustness/jepsen/main.ts"] });
 
 describe("npm run jepsen", () => {
-  test("a short run under faults keeps every promise, and leaves history, schedule and page", async () => {
+  test("a short run under faults keeps every guarantee, and writes its history, fault schedule and report", async () => {
     const out = temporaryDir();
     const faults = "kill,partition,pause,broken connections,slow links,clock jump";
     const exported = join(out, "exported.jsonl");

@@ -1,6 +1,6 @@
 /**
- * Real processes, real sockets, real disks under faults, with the simulator's workloads, history and checkers. One run is
- * one cluster: it starts, is tormented, is left in peace, and must then have kept every promise.
+ * Jepsen-style fault injection on real processes, sockets and disks, with the simulator's workloads, history and
+ * checkers. A run starts one cluster, injects faults, heals them, and then checks every guarantee.
  */
 
 import { existsSync, mkdirSync } from "node:fs";
@@ -36,19 +36,19 @@ import { canMount, ProcessCluster } from "./process-cluster.ts";
 export interface JepsenOptions {
   readonly nodes: number;
   readonly seconds: number;
-  /** Names of `JEPSEN_FAULTS`; what this machine does not allow is skipped, with the reason. */
+  /** Names from `JEPSEN_FAULTS`. Faults that this machine does not allow are skipped, with the reason. */
   readonly faults: readonly string[];
   /** Names of `MIXED_WORKLOADS`, or one of `LONE_WORKLOADS`. */
   readonly workloads: readonly string[];
   /** Runs the rounds of this preset. `seconds` is then ignored, and `faults` must be empty. */
   readonly crash?: CrashPreset | undefined;
-  /** Draws faults and operations. Real processes keep their own time: a seed repeats the plan, not the run. */
+  /** Seeds the faults and operations. Real processes are not deterministic, so a seed repeats the plan, not the run. */
   readonly seed: number;
   readonly dir: string;
   readonly main: string;
   readonly oldMain?: string;
   readonly replay: string;
-  /** Told each second, for people who wait. */
+  /** Called each second with a progress line. */
   readonly onProgress?: (line: string) => void;
 }
 
@@ -57,12 +57,15 @@ export interface JepsenReport {
   readonly history: History<RunRecord>;
 }
 
-/** They work on one store together. */
+/** These workloads can share one cluster. */
 export const MIXED_WORKLOADS: readonly string[] = ["kv", ...Object.keys(TURN_WORKLOADS), "watches"];
-/** Each of them needs a cluster for itself. */
+/** Each of these needs its own cluster. */
 export const LONE_WORKLOADS: readonly string[] = Object.keys(LOADS);
 
-/** Every fault that real processes can be given. Append rows; `skip` says why a machine cannot. */
+/**
+ * Every fault that can be injected into real processes. Append new rows. `skip` says why a machine does not support
+ * one.
+ */
 export const JEPSEN_FAULTS: readonly string[] = [
   "partition",
   "one-way partition",
@@ -94,7 +97,7 @@ const ELECTION_MS = 1_000;
 const WINDOW_MS = 10 * ELECTION_MS;
 const MAX_FRAME_BYTES = 64 << 20;
 const SETTLE_MS = 60_000;
-/** On a busy machine a process that may run does not run at once. */
+/** On a busy machine, a runnable process may wait to be scheduled. */
 const SLACK_MS = 1_000;
 const THINK_MS = 40;
 const WORKERS_PER_NODE = 3;
@@ -104,7 +107,7 @@ const LIBFAKETIME: readonly string[] = [
   "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
   "/usr/lib64/faketime/libfaketimeMT.so.1",
 ];
-/** Members that catch up by snapshot, and flushes that faults can hit, in minutes instead of hours. */
+/** Settings that make snapshot catch-up, and faults during flushes, occur within minutes instead of hours. */
 const FLAGS: readonly string[] = [
   ...["--trailing-entries", "200", "--flush-interval-ms", "300", "--election-timeout", `${ELECTION_MS}`],
 ];
@@ -113,7 +116,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   const { nodes, seed, dir } = options;
   const clock = new NodeClock();
   const begun = clock.now();
-  // Every record counts from the beginning of the run.
+  // All times are relative to the start of the run.
   const time: Clock = {
     now: () => clock.now() - begun,
     wallNow: () => clock.wallNow(),
@@ -147,7 +150,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   const verdicts: Record<string, Verdict> = {};
   const clients: Client[] = [];
   const network = new WebSocketNetwork();
-  /** The shipped client, with the clock of the run: deadlines of its sessions are compared with other times. */
+  /** The real client, on the run's clock, because its session deadlines are compared with other times. */
   const open = async (endpoints: readonly string[]): Promise<Client> => {
     const client = await Client.open({
       ...{ clock: time, random: new NodeRandom(), endpoints },
@@ -213,7 +216,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
       const workers = Math.max(named.length, WORKERS_PER_NODE * nodes);
       for (const [i, name] of named.entries()) {
         const mine = Array.from({ length: workers }, (_, w) => w).filter((w) => w % named.length === i);
-        // Every other worker talks to one member only, so that each is asked whatever state it is in.
+        // Every other worker uses only one member, so that each member gets requests in every state.
         const own = await Promise.all(mine.map((w) => open(w % 2 === 0 ? urls : [urls[w % urls.length]!])));
         const turn = TURN_WORKLOADS[name];
         if (turn !== undefined) turns.push(turn);
@@ -253,7 +256,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     if (load?.resume !== undefined) Object.assign(verdicts, await load.resume());
     const quiet = await within(time, Promise.all(working().map((each) => each.stop())), SETTLE_MS);
     verdicts["every call is answered"] = quiet ? OK : violation(`calls had no answer ${SETTLE_MS} ms after the faults`);
-    // Of the others only the leases tell the history of each call.
+    // Among the other workloads, only the lease workload records each call in the history.
     if (load === undefined || options.workloads.includes("leases")) {
       const span = { windowMs: WINDOW_MS, from, to };
       verdicts["operations succeed while a majority is connected"] = checkAvailability(history.records, span);
@@ -316,7 +319,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   return { summary, history };
 }
 
-/** What this machine allows of what was asked for. */
+/** Which of the requested faults this machine allows. */
 function allowed(
   asked: readonly string[],
   dir: string,
@@ -337,7 +340,7 @@ function allowed(
   return { kinds: asked.filter((kind) => skipped[kind] === undefined), skipped, faketime, smallDisks };
 }
 
-/** Faults of real processes that the simulator knows no equal of. Append rows. */
+/** Faults of real processes that have no counterpart in the simulator. Append new rows. */
 function customFaults(cluster: ProcessCluster): Readonly<Record<string, CustomFault>> {
   return {
     "broken connections": async ({ random, durationMs, begin, end, wait }) => {
@@ -390,7 +393,7 @@ function collectorOf(client: Client, clock: Clock): Collector {
     read: (at) =>
       client.request({ kind: "range", key, rangeEnd, serializable: true, revision: at }, { timeoutMs: 2_000 }).then(
         ({ result }) => (result.kind === "range" ? result.kvs.map(toKeyValue) : undefined),
-        () => undefined, // a member that is behind or going down: asked again
+        () => undefined, // the member is behind or going down: retried
       ),
   });
 }
@@ -409,7 +412,7 @@ function progress(
   return `${second}/${seconds} s: ${ok} operations, ${faults} faults, leader ${cluster.leader ?? "none"}, members ${cluster.names.join(" ")}${failed}`;
 }
 
-/** False if it takes longer. */
+/** Resolves with false on timeout. */
 function within(clock: Clock, promise: Promise<unknown>, ms: number): Promise<boolean> {
   return new Promise((resolve) => {
     const timer = clock.after(ms, () => resolve(false));

@@ -1,6 +1,6 @@
 /**
- * `npm run jepsen -- --seconds N`: real members in real processes under faults (test/robustness/jepsen/jepsen.ts). Leaves a
- * folder with the history, the fault schedule and report.html under .jepsen/ or `--out`.
+ * `npm run jepsen -- --seconds N`: fault injection on real member processes (test/robustness/jepsen/jepsen.ts). Writes
+ * a directory with the history, the fault schedule and report.html under .jepsen/ or `--out`.
  */
 import { randomInt } from "node:crypto";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
@@ -29,13 +29,13 @@ function some(text: string, all: readonly string[], name: string): readonly stri
   return chosen;
 }
 
-/** Ends this process in order, so that its members and mounts go with it (process-cluster.ts). */
+/** Exits cleanly on signals, so that the members and mounts are cleaned up (process-cluster.ts). */
 function endInOrder(): void {
   const parent = process.ppid;
   for (const [signal, number] of Object.entries({ SIGHUP: 1, SIGINT: 2, SIGTERM: 15 })) {
     process.once(signal, () => process.exit(128 + number));
   }
-  // npm passes a signal on to its shell alone.
+  // npm forwards a signal only to its shell.
   setInterval(() => process.ppid === parent || process.exit(128 + 15), 1_000).unref();
 }
 

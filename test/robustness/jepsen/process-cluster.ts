@@ -1,6 +1,6 @@
 /**
- * Real members, started with the shipped command line, which reach each other and their clients through a fault proxy
- * only. What the nemesis may do to them stands here; whether they keep their promises is for the checkers.
+ * A cluster of real member processes, started with the built CLI. All peer and client traffic goes through a fault
+ * proxy. This file implements the nemesis's faults. The checkers verify the guarantees.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import {
@@ -33,7 +33,7 @@ import { FaultProxy } from "./proxy.ts";
 
 export interface ProcessClusterOptions {
   readonly nodes: number;
-  /** For data, one folder a member. */
+  /** The data directory, with one subdirectory per member. */
   readonly dir: string;
   /** The command line to start: `dist/cli/main.js`. */
   readonly main: string;
@@ -44,15 +44,15 @@ export interface ProcessClusterOptions {
   readonly note: (note: string, member: string, detail: string) => void;
   readonly onRole: (member: string, role: Role, term: number) => void;
   readonly onHealth: (connected: readonly string[], quorum: number) => void;
-  /** Each member's folder becomes a file system of its own, small enough to fill. Needs root. */
+  /** Each member's directory becomes its own file system, small enough to fill. Needs root. */
   readonly smallDisks?: boolean;
-  /** libfaketime, where clocks shall go wrong. */
+  /** The path of libfaketime, for clock faults. */
   readonly faketime?: string;
   /** More flags for every member. */
   readonly flags?: readonly string[];
 }
 
-/** Where a member listens. A member that takes another's place is reached by clients where that one was. */
+/** Where a member listens. Clients reach a replacement at the address of the member that it replaces. */
 interface Slot {
   readonly peerPort: number;
   readonly key: string;
@@ -62,25 +62,28 @@ interface Process {
   readonly child: ChildProcess;
   readonly said: string[];
   isUp: boolean;
-  /** Its end was asked for. */
+  /** The harness requested its exit. */
   wanted: boolean;
 }
 
-/** Places for members that come later: one for each that is replaced and not yet gone, and a guest. */
+/** Spare slots: one for each replaced member that is not yet gone, and one for a temporary member. */
 const SPARE_SLOTS = 4;
 const DISK_BYTES = 96 << 20;
 const STATUS_MS = 200;
 const ADMIN_MS = 300;
 const CALL_MS = 3_000;
-/** Before a member that found nobody to join is started again. */
+/** The delay before restarting a member that found no cluster to join. */
 const JOIN_AGAIN_MS = 500;
-/** Ways slower than this count as cut where the question is whether a majority is connected. */
+/** Links slower than this count as partitioned when deciding whether a quorum is connected. */
 const SLOW_MS = 50;
-/** What members say when they find their disk damaged (docs/reference/errors.md: WAL_CORRUPT, STATE_CORRUPT, DISK_FAILED). */
+/**
+ * The messages of members that detect disk corruption (docs/reference/errors.md: WAL_CORRUPT, STATE_CORRUPT,
+ * DISK_FAILED).
+ */
 const DAMAGE = /corrupt|damaged|is missing|disk failed|cannot be read/i;
 const FULL = /disk is full|no space left/i;
 const REMOVED = /was removed from the cluster/;
-/** What a member ends with that asked where to join while nobody could answer: codes by their texts (base/errors.ts). */
+/** The exit messages of a joining member that no other member could serve (base/errors.ts). */
 const NOBODY =
   /no endpoint could be reached|connection was lost|timed out|deadline exceeded|no leader|leader changed|server stopped|unhealthy cluster/i;
 const TOKEN = "jepsen";
@@ -89,11 +92,11 @@ export class ProcessCluster implements FaultControls {
   readonly proxy: FaultProxy = new FaultProxy();
   readonly counters: Counters = new Counters();
   readonly hashes: HashAgreement = new HashAgreement();
-  /** Ends that nobody asked for. */
+  /** Unexpected exits. */
   readonly failures: string[] = [];
-  /** The highest that was asked for. */
+  /** The highest compaction revision requested. */
   compactedTo = 0;
-  /** Compactions stay at or below. */
+  /** The upper limit for compactions. */
   compactLimit: () => number = () => Infinity;
   readonly #o: ProcessClusterOptions;
   #oldFlags: ReturnType<typeof flagsFor> | undefined;
@@ -104,7 +107,7 @@ export class ProcessCluster implements FaultControls {
   /** By "slot>slot": the proxy's port. */
   readonly #routes = new Map<string, number>();
   readonly #processes = new Map<string, Process>();
-  /** All that have not ended, wanted or not. */
+  /** All processes that have not exited yet. */
   readonly #children = new Set<ChildProcess>();
   readonly #ids = new Map<string, string>();
   readonly #statusOf = new Map<string, { readonly role: Role; readonly term: number }>();
@@ -137,12 +140,12 @@ export class ProcessCluster implements FaultControls {
     return this.#names;
   }
 
-  /** Where clients dial a founder, or whoever took its place: through the proxy. */
+  /** The proxied client URLs of the founders or their replacements. */
   clientUrls(): readonly string[] {
     return this.#founders.map((name) => `ws://127.0.0.1:${this.#clientRoutes.get(name)!}`);
   }
 
-  /** Past the proxy: for the harness itself. */
+  /** URLs that bypass the proxy, for the harness itself. */
   directUrls(): readonly string[] {
     return this.#founders.map((name) => this.#directUrl(name));
   }
@@ -172,7 +175,7 @@ export class ProcessCluster implements FaultControls {
     this.#polling = this.#poll();
   }
 
-  /** Once every member is up and one leads. */
+  /** Resolves once every member is up and one leads. */
   async ready(limitMs: number = 60_000): Promise<boolean> {
     return this.until(
       () => this.#names.every((name) => this.#processes.get(name)?.isUp === true) && this.leader !== undefined,
@@ -180,7 +183,7 @@ export class ProcessCluster implements FaultControls {
     );
   }
 
-  /** Of the members that run. */
+  /** The process ids of the running members. */
   get pids(): readonly number[] {
     return [...this.#processes.values()].flatMap(({ child }) => child.pid ?? []);
   }
@@ -228,7 +231,7 @@ export class ProcessCluster implements FaultControls {
     process.off("exit", this.#abandon);
   }
 
-  /** Also what happens where this process ends before its run: neither members nor mounts outlive it. */
+  /** Also runs if this process exits early, so that no member or mount outlives it. */
   readonly #abandon = (): void => {
     this.#closed = true;
     for (const child of this.#children) child.kill("SIGKILL");
@@ -239,7 +242,7 @@ export class ProcessCluster implements FaultControls {
 
   start(name: string): void {
     if (this.#closed || this.#processes.has(name) || !this.#names.includes(name)) return;
-    // Its directory and its ports are its own until it has ended.
+    // The old process holds its directory and ports until it has exited.
     const dying = this.#dying.get(name);
     if (dying !== undefined) {
       void dying.then(() => this.start(name));
@@ -270,7 +273,7 @@ export class ProcessCluster implements FaultControls {
     for (const key of Object.keys(env)) if (key.startsWith("QUORATE_")) delete env[key];
     if (faketime !== undefined) {
       if (!existsSync(this.#timeFile(name))) writeFileSync(this.#timeFile(name), "+0\n");
-      // A rate holds for a process from its start; only the time of day may jump while it runs: a steady clock never does.
+      // A clock rate is fixed at process start. Only the wall clock may jump at run time, never the monotonic clock.
       const rate = this.#rates.get(name) ?? 1;
       const jumping = { FAKETIME_TIMESTAMP_FILE: this.#timeFile(name), FAKETIME_DONT_FAKE_MONOTONIC: "1" };
       Object.assign(env, { LD_PRELOAD: faketime, FAKETIME_NO_CACHE: "1" });
@@ -288,7 +291,7 @@ export class ProcessCluster implements FaultControls {
     this.#o.note("boot", name, `pid ${child.pid}`);
     createInterface({ input: child.stdout }).on("line", (line) => {
       const said = JSON.parse(line) as { readonly id: string };
-      // "waiting" for a majority or "ready": it listens.
+      // "waiting" for a quorum or "ready": either way it listens.
       if (started.isUp || this.#processes.get(name) !== started) return;
       started.isUp = true;
       this.#ids.set(name, formatId(BigInt(`0x${said.id}`)));
@@ -305,14 +308,14 @@ export class ProcessCluster implements FaultControls {
       this.#children.delete(child);
       if (!this.#closed) this.#gone(name, started, signal);
     });
-    // Later than its exit: by now its last words have been heard.
+    // "close" comes after "exit", once all output has been read.
     child.once("close", (code, signal) => {
       if (this.#closed || started.wanted) return;
       this.#ended(name, started, `${signal ?? `exit code ${code}`}`);
     });
   }
 
-  /** SIGKILL. What the kernel has it keeps: a power cut cannot be had this way. */
+  /** SIGKILL. The page cache survives, so this cannot simulate a power loss. */
   kill(name: string, _power: CrashMode = "process"): void {
     const running = this.#processes.get(name);
     if (running === undefined) return;
@@ -321,7 +324,7 @@ export class ProcessCluster implements FaultControls {
     running.child.kill("SIGKILL");
   }
 
-  /** SIGTERM, and waits for its end: leadership is handed over. */
+  /** Sends SIGTERM and waits for the exit. A leader transfers its leadership. */
   async stop(name: string): Promise<void> {
     const running = this.#processes.get(name);
     if (running === undefined) return;
@@ -354,7 +357,7 @@ export class ProcessCluster implements FaultControls {
     this.#healthChanged();
   }
 
-  /** Breaks the connections between members, and of clients, by chance. */
+  /** Breaks peer and client connections at random. */
   breakConnections(chance: number): void {
     for (const [a, b] of this.#ways()) if (this.#o.random() < chance) this.proxy.sever(a, b);
     for (const name of this.#founders) if (this.#o.random() < chance) this.proxy.sever("clients", name);
@@ -369,7 +372,7 @@ export class ProcessCluster implements FaultControls {
     this.#healthChanged();
   }
 
-  /** Needs a block device that stalls: not offered, and named as skipped. */
+  /** Not supported, and reported as skipped: it needs a block device that stalls. */
   stallDisk(): void {}
 
   fillDisk(name: string, full: boolean): void {
@@ -397,7 +400,7 @@ export class ProcessCluster implements FaultControls {
   }
 
   compact(): void {
-    void this.#compact().catch(() => {}); // refused under faults, or somebody else was faster
+    void this.#compact().catch(() => {}); // rejected under faults, or already compacted
   }
 
   corruptDisk(name: string): string {
@@ -438,7 +441,7 @@ export class ProcessCluster implements FaultControls {
     });
   }
 
-  /** Only a disk that stalls on demand makes this likely: the simulator's. */
+  /** Not supported: only the simulator's disk can stall on demand to make this likely. */
   async crashCandidate(): Promise<boolean> {
     return false;
   }
@@ -539,7 +542,7 @@ export class ProcessCluster implements FaultControls {
 
   // --- processes ---
 
-  /** It runs no more; its end is noted under the id by which answers name it (checkers/serializable.ts). */
+  /** Records the exit under the member id that responses carry (checkers/serializable.ts). */
   #gone(name: string, was: Process, how: string | null): void {
     if (this.#processes.get(name) !== was) return;
     this.#processes.delete(name);
@@ -561,7 +564,7 @@ export class ProcessCluster implements FaultControls {
     const words = was.said.join("\n");
     if (REMOVED.test(words) && !this.#names.includes(name)) return;
     if (!was.isUp && this.#joins.has(name) && foundNobody(words)) {
-      // As whoever runs it would: it has no data yet, and nothing was asked of it.
+      // Restart it as an operator would. It has no data yet and has served nothing.
       this.#o.note("stopped by a fault", name, "it found nobody to join");
       this.#o.clock.after(JOIN_AGAIN_MS, () => this.start(name));
       return;
@@ -602,7 +605,7 @@ export class ProcessCluster implements FaultControls {
       this.#o.onRole(name, role, raftTerm);
       this.hashes.add({ member: name, time: this.#o.clock.now(), applied: raftAppliedIndex, stateHash });
     } catch {
-      this.#statusOf.delete(name); // busy, starting or going down: the next round asks again
+      this.#statusOf.delete(name); // busy, starting or going down: the next round retries
     }
   }
 
@@ -669,7 +672,7 @@ export class ProcessCluster implements FaultControls {
   }
 }
 
-/** Whether a member that wanted to join ended because nobody could tell it how. */
+/** Whether a joining member exited because no other member could serve it. */
 function foundNobody(said: string): boolean {
   return NOBODY.test(said);
 }
@@ -690,7 +693,7 @@ function fill(file: string): void {
   try {
     for (;;) writeSync(handle, block);
   } catch {
-    // Full, which was the aim.
+    // The disk is full, as intended.
   } finally {
     closeSync(handle);
   }

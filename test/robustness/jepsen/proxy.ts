@@ -1,6 +1,6 @@
 /**
- * A proxy that real connections go through, with faults by who talks to whom: hold everything (a partition: TCP goes on
- * trying), let it trickle, delay it, or break it. One listener for each pair, so that both ends are known.
+ * A TCP fault proxy with faults per link: hold all traffic (a network partition, in which TCP keeps retrying), throttle
+ * it, delay it, or break the connection. Each pair has its own listener, so that both ends are known.
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 
@@ -8,13 +8,13 @@ interface Way {
   /** Nothing gets through; what was sent waits. */
   held: boolean;
   delayMs: number;
-  /** Infinity: as fast as it comes. */
+  /** Infinity: unlimited. */
   bytesPerSecond: number;
 }
 
-/** What may wait in one direction of a connection before its sender is made to wait too. */
+/** Backpressure: the bytes buffered in one direction before the sender is paused. */
 const WAITING_BYTES_MAX = 1 << 20;
-/** How often a limited way sends, and how much it may catch up on at once. */
+/** How often a throttled link sends, and how much it may catch up at once. */
 const RATE_SLICE_MS = 20;
 
 export class FaultProxy {
@@ -22,7 +22,7 @@ export class FaultProxy {
   readonly #servers: Server[] = [];
   readonly #pipes = new Set<Pipe>();
 
-  /** Listens for what `from` sends to `to`, which listens on `targetPort`. Gives the port to dial instead. */
+  /** Listens for traffic from `from` to `to`, which listens on `targetPort`. Returns the port to dial instead. */
   async route(from: string, to: string, targetPort: number): Promise<number> {
     const server = createServer({ allowHalfOpen: false }, (client) => {
       const pipes = [
@@ -30,7 +30,7 @@ export class FaultProxy {
         new Pipe(this.#way(to, from), to, from, (pipe) => this.#pipes.delete(pipe)),
       ] as const;
       for (const pipe of pipes) this.#pipes.add(pipe);
-      // Whoever dials into a partition gets no further than this machine's own kernel: nothing answers.
+      // A dial into a partition is accepted by the local kernel, but gets no response.
       const upstream = connect({ port: targetPort, host: "127.0.0.1" });
       for (const socket of [client, upstream]) {
         socket.setNoDelay(true);
@@ -96,7 +96,7 @@ class Pipe {
   readonly #onEnd: (pipe: Pipe) => void;
   readonly #queue: { readonly bytes: Buffer; readonly due: number }[] = [];
   #waiting = 0;
-  /** What a limited rate allows by now, whole and broken bytes. */
+  /** The bytes that the rate limit allows now, including fractions. */
   #credit = 0;
   #creditAt = 0;
   #source: Socket | undefined;
@@ -120,7 +120,7 @@ class Pipe {
       if (this.#waiting > WAITING_BYTES_MAX) source.pause();
       this.pump();
     });
-    // An end travels like data: behind what was sent before it, and not through a partition.
+    // A close travels like data: after the earlier bytes, and not through a partition.
     source.on("close", () => {
       this.#sourceEnded = true;
       this.pump();

@@ -1,6 +1,6 @@
 /**
- * The same program of requests twice, in the members' processes: once by a caller that leaves everything as it is, once by one
- * that changes, reuses and sends away all that it gave and got. Nobody may be able to tell the two runs apart.
+ * Runs the same requests twice through in-process clients: once normally, and once by a caller that mutates, reuses and
+ * transfers all arguments and results. The two runs must be indistinguishable.
  */
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -20,7 +20,7 @@ const lease = fc.constantFrom(leaseId(1), leaseId(2));
 const name = fc.constantFrom("q", "r").map(bytes);
 const alarm = { kind: "alarm", member: memberId(7n), alarm: "nospace" } as const;
 const leader = fc.record({ name, key: fc.constantFrom("q/1", "r/2").map(bytes), revision: fc.nat(9), lease });
-/** Of every kind but `moveLeader`, which would only change whom the others ask. */
+/** Every other kind except `moveLeader`, which would only change the routing. */
 const ofTheRest: fc.Arbitrary<Request> = fc.oneof(
   fc.record({ kind: fc.constant("leaseGrant" as const), ttl: fc.constant(60), id: lease }),
   fc.record({ kind: fc.constantFrom("leaseRevoke" as const, "leaseKeepAlive" as const), id: lease }),
@@ -28,7 +28,7 @@ const ofTheRest: fc.Arbitrary<Request> = fc.oneof(
   fc.record({ kind: fc.constant("memberList" as const), linearizable: fc.boolean() }),
   fc.record({
     kind: fc.constant("memberUpdate" as const),
-    // Of nobody, so that it changes nothing; what the members find is the same nonetheless.
+    // An unknown member, so that nothing changes. All members must still decide alike.
     id: fc.constant(memberId(5n)),
     peerUrls: fc.constantFrom(["ws://n1:7401"], ["ws://elsewhere:1", "ws://n2:7401"]),
   }),
@@ -55,7 +55,7 @@ const ofTheRest: fc.Arbitrary<Request> = fc.oneof(
   fc.record({ kind: fc.constant("resign" as const), leader }),
 );
 
-/** Which member is asked, and what. */
+/** A list of requests, each with the member that gets it. */
 type Program = readonly (readonly [number, Request])[];
 const program: fc.Arbitrary<Program> = fc.array(fc.tuple(fc.nat(2), fc.oneof(ofKeys, ofTheRest)), {
   minLength: 20,
@@ -86,7 +86,7 @@ async function run(
       touch(batch);
     }
   });
-  for (const ended of watching) ended.catch(() => {}); // with its client
+  for (const ended of watching) ended.catch(() => {}); // fails when its client closes
   for (const [who, request] of steps) {
     const given = structuredClone(request);
     const answering = clients[who]!.request(given, { timeoutMs: 1_000 });
@@ -108,7 +108,7 @@ async function run(
   return { told: [...told, ...events], states };
 }
 
-test(`what a careless program does to its own objects changes nothing for anybody (seed ${seed})`, async () => {
+test(`mutating arguments and results has no effect on the cluster (seed ${seed})`, async () => {
   await fc.assert(
     fc.asyncProperty(program, async (steps) => {
       const careful = await run(steps, false);

@@ -1,4 +1,4 @@
-/** A client that turns to the leader is in step with itself: what it wrote is there for whatever it asks next. */
+/** Read-your-writes: a client that switches to the leader sees its own writes in every later request. */
 import { expect, test } from "vitest";
 import { Client } from "../../../src/client/client.ts";
 import { silent } from "../../../src/platform/log.ts";

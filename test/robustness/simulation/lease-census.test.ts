@@ -117,7 +117,7 @@ test.each(bad)("%s: violation", (_name, happens, message) => {
   expect(each.verdict()).toMatchObject({ verdict: "violation", message: expect.stringContaining(message) });
 });
 
-test("what a run was like", () => {
+test("reports the metrics of a run", () => {
   const each = census();
   each.leaderChanged(100);
   each.renewed(id, 1_000, 1_010);
@@ -132,7 +132,7 @@ test.each([
   ["renewed too soon to be noticed", 900, [], 0],
   ["given its time anew meanwhile", 1_010, [500], 0],
   ["renewed, with a change of leaders after its end", 1_010, [4_000], 1],
-] as const)("a renewal that had to show: %s", (_name, renewedAt, changes, shown) => {
+] as const)("counts the renewals with an observable effect: %s", (_name, renewedAt, changes, shown) => {
   const each = census();
   for (const at of changes) each.leaderChanged(at);
   each.renewed(id, renewedAt, renewedAt + 10);

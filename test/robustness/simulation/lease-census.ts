@@ -1,16 +1,16 @@
 /**
- * Many leases through changes of leaders, counted again and again: none ends early, none late, none comes back.
+ * Checks many leases across leader changes by listing them repeatedly: none expires early or late, and none comes back.
  *
- * Times are those of whoever asks, so each check errs on the safe side: a lease was there when the count was asked for,
- * and gone when it was answered. A count must show everything that was granted, and nothing that had ended, before it was
- * asked for.
+ * Times are the caller's, so each check is conservative: a listed lease existed when the request was sent, and a
+ * missing one was gone when the response arrived. A listing must include every lease granted before the request, and
+ * none that had expired by then.
  */
 import { formatId, type LeaseId } from "../../../src/base/ids.ts";
 import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
 
 /** Options of `LeaseCensus`. */
 export interface LeaseCensusOptions {
-  /** What a change of leaders may add beside the TTL. */
+  /** The time that a leader change may add besides the TTL. */
   readonly electionTimeoutMs: number;
   /** How long after that a lease may still be there. Default 2,000. */
   readonly slackMs?: number;
@@ -21,33 +21,38 @@ export interface LeaseCensusMetrics {
   readonly leases: number;
   readonly ended: number;
   readonly renewals: number;
-  /** Leases that would have been seen to end early had their renewals done nothing. 0: the run says nothing about renewals. */
+  /**
+   * Leases that would have been seen to expire early if their renewals had no effect. 0 means that the run did not test
+   * renewals.
+   */
   readonly renewalsShown: number;
   readonly leaderChanges: number;
   readonly counts: number;
   /** The longest that a lease was seen beyond its deadline. */
   readonly mostOverdueMs: number;
-  /** The same, less what changes of leaders may add: at most `slackMs`, or it is a violation. Below 0: far from it. */
+  /** The same, minus what leader changes may add. Above `slackMs` it is a violation. It may be negative. */
   readonly mostLateMs: number;
 }
 
-/** So much later than by grant and leaders alone must a renewed lease end, for an end without its renewals to be noticed. */
+/** A renewal is observable only if it extends the lease by this much beyond its grant and the leader changes. */
 const NOTICED_MS = 1_000;
 
 interface Counted {
   readonly ttlMs: number;
-  /** Acknowledged. */
+  /** When the grant was acknowledged. */
   readonly grantedAt: number;
   /** When its last acknowledged grant or renewal was sent. */
   renewedAt: number;
-  /** It lives until then, at least: acknowledged. */
+  /** The earliest allowed expiry, from acknowledged renewals. */
   deadline: number;
-  /** Until then it may, by what was sent. */
+  /** The latest allowed expiry, from all renewals sent. */
   latest: number;
   endedAt: number | undefined;
 }
 
-/** Follows many leases at once. Tell it each grant, renewal and count; `verdict()` says whether any ended early or late. */
+/**
+ * Tracks many leases. Report each grant, renewal and listing to it. `verdict()` says whether any expired early or late.
+ */
 export class LeaseCensus {
   readonly #electionTimeoutMs: number;
   readonly #slackMs: number;
@@ -64,7 +69,7 @@ export class LeaseCensus {
     this.#slackMs = options.slackMs ?? 2_000;
   }
 
-  /** Leases not seen to have ended. */
+  /** The leases not yet seen to have expired. */
   get living(): LeaseId[] {
     return [...this.#leases].flatMap(([id, { endedAt }]) => (endedAt === undefined ? [id] : []));
   }
@@ -81,7 +86,7 @@ export class LeaseCensus {
     });
   }
 
-  /** The renewal that was sent at `sentAt` was confirmed at `at`. */
+  /** The renewal that was sent at `sentAt` was acknowledged at `at`. */
   renewed(id: LeaseId, sentAt: number, at: number): void {
     const lease = this.#leases.get(id)!;
     this.#renewals += 1;
@@ -101,7 +106,7 @@ export class LeaseCensus {
     this.#changes.push(at);
   }
 
-  /** A member was asked at `requestedAt` which leases there are, and listed these. */
+  /** Records a listing of the leases that was requested at `requestedAt`. */
   counted(there: ReadonlySet<LeaseId>, requestedAt: number, answeredAt: number): void {
     this.#counts += 1;
     for (const [id, lease] of this.#leases) {
@@ -130,7 +135,7 @@ export class LeaseCensus {
     if (this.#violation !== undefined) return violation(this.#violation);
     for (const [id, { deadline, endedAt }] of this.#leases) {
       if (endedAt === undefined) return violation(`lease ${formatId(id)} is left behind`);
-      // Looked at here, and not when it ended: the renewal that it broke may have been acknowledged later.
+      // Checked here and not at the expiry, because the violated renewal may have been acknowledged later.
       if (endedAt < deadline) {
         const at = endedAt.toFixed(1);
         return violation(
@@ -153,7 +158,7 @@ export class LeaseCensus {
       mostLateMs: Math.round(this.#mostLateMs),
     };
   }
-  /** A new leader gives each lease its TTL anew, which hides what renewals before did. */
+  /** A new leader resets each TTL, which hides the effect of earlier renewals. */
   #shown(): number {
     let shown = 0;
     for (const { ttlMs, grantedAt, deadline, endedAt } of this.#leases.values()) {

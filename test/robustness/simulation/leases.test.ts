@@ -1,4 +1,4 @@
-/** Leases through fail-overs, pauses and restarts, told step by step on virtual time. */
+/** Leases under failovers, pauses and restarts: scripted scenarios on virtual time. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
@@ -54,8 +54,8 @@ class Leases extends Story {
   }
 }
 
-describe("a lease that nobody keeps alive", () => {
-  test("ends within a second of its deadline, never before, with all its keys at one revision", async () => {
+describe("a lease without keep-alives", () => {
+  test("expires within a second after its deadline, with all its keys at one revision", async () => {
     const story = new Leases(201);
     await story.leader();
     const client = await story.client();
@@ -75,7 +75,7 @@ describe("a lease that nobody keeps alive", () => {
   });
 
   test.each(["process", "power loss"] as const)(
-    "outlives a restart of all (power %s), and then ends",
+    "survives a restart of all members (%s), and then expires",
     async (power) => {
       const story = new Leases(power === "power loss" ? 202 : 203);
       await story.leader();
@@ -83,7 +83,7 @@ describe("a lease that nobody keeps alive", () => {
       const { at } = await story.granted(client, 4);
       await story.world.runFor(2_000);
       for (const name of story.cluster.names) story.cluster.kill(name, power);
-      // For longer than the TTL: time during which nobody could have renewed it.
+      // Down for longer than the TTL, during which no renewal was possible.
       await story.world.runFor(10_000);
       for (const name of story.cluster.names) story.cluster.start(name);
       await story.leader();
@@ -97,7 +97,7 @@ describe("a lease that nobody keeps alive", () => {
 });
 
 describe("keep-alive", () => {
-  test("works by way of every member, and ends with the lease", async () => {
+  test("works through every member, and ends with the lease", async () => {
     const story = new Leases(204);
     const leader = await story.leader();
     const owner = await story.client();
@@ -123,7 +123,7 @@ describe("keep-alive", () => {
     expect(await story.settle(owner.get("a"))).toMatchObject({ count: 0 });
   });
 
-  test("of a lease that nobody granted is TTL 0, asked anywhere; its time to live is -1", async () => {
+  test("of an unknown lease returns TTL 0 on every member, and its time to live is -1", async () => {
     const story = new Leases(205);
     await story.leader();
     const id = leaseId(99n);
@@ -135,13 +135,13 @@ describe("keep-alive", () => {
     }
   });
 
-  test("waits for a revoke that is under way", async () => {
+  test("waits for a revoke in flight", async () => {
     const story = new Leases(206);
     const leader = await story.leader();
     const client = await story.client();
     const { id, at } = await story.granted(client, 3);
     await story.world.runUntil(at + 2_950);
-    // Shorter than an election timeout, so that the leader stays; longer than its next look at deadlines.
+    // Shorter than an election timeout, so that the leader stays, and longer than its next expiry check.
     for (const name of story.cluster.names) story.cluster.stallDisk(name, true);
     await story.world.runFor(500);
     const asked = story.cluster.server(leader)!.handle({ kind: "leaseKeepAlive", id }, { timeoutMs: 5_000 });
@@ -157,7 +157,7 @@ describe("keep-alive", () => {
     expect(await story.settle(client.get("a"))).toMatchObject({ count: 0 });
   });
 
-  test("does not wait for a long delete in front, but for the end of its own lease", async () => {
+  test("does not wait behind a long delete, but waits for the revoke of its own lease", async () => {
     let busy: string | undefined;
     const story = new Leases(212, { applyMs: (name) => (name === busy ? 200 : 0) });
     const leader = await story.leader();
@@ -189,7 +189,7 @@ describe("keep-alive", () => {
     expect(story.cluster.leader).toBe(leader);
   });
 
-  test("is not acknowledged by a leader that is cut off", async () => {
+  test("is not acknowledged by a partitioned leader", async () => {
     const story = new Leases(207);
     const leader = await story.leader();
     const client = await story.client();
@@ -202,8 +202,8 @@ describe("keep-alive", () => {
   });
 });
 
-describe("a change of leaders", () => {
-  test("ends no lease before its TTL since the last renewal, nor keeps it for more than the promise", async () => {
+describe("a leader change", () => {
+  test("expires no lease before its TTL since the last renewal, nor later than guaranteed", async () => {
     const story = new Leases(208);
     const client = await story.client();
     let leader = await story.leader();
@@ -220,7 +220,7 @@ describe("a change of leaders", () => {
     }
   });
 
-  test("a leader paused past the TTL ends nothing that was renewed elsewhere meanwhile (B49)", async () => {
+  test("with a leader paused past the TTL expires nothing that was renewed elsewhere (B49)", async () => {
     const story = new Leases(209);
     const leader = await story.leader();
     const client = await story.client(...story.followers);
@@ -256,14 +256,14 @@ describe("a change of leaders", () => {
     expect(await story.settle(asked)).toMatchObject({ outcome: "rejected" });
   });
 
-  test("a keep-alive that a deposed leader took is acknowledged only by the one that keeps the lease now", async () => {
+  test("a keep-alive sent to a deposed leader is acknowledged only by the current leader", async () => {
     const story = new Leases(212);
     const leader = await story.leader();
     const near = await story.client(leader);
     const { id } = await story.granted(near, 20);
     story.cluster.pause(leader, true);
     await story.world.runFor(10_000);
-    // Waits in the paused one's socket, beside what the new leader said.
+    // It waits in the paused leader's socket, along with the new leader's messages.
     const asked = near.lease.keepAliveOnce(id, { timeoutMs: 5_000 });
     await story.world.runFor(500);
     story.cluster.pause(leader, false);
@@ -272,7 +272,7 @@ describe("a change of leaders", () => {
     expect(gone).toBeGreaterThanOrEqual(deadline);
   });
 
-  test("what a lease has left is committed, so that many changes do not keep it for ever", async () => {
+  test("the remaining TTL is checkpointed, so that many leader changes do not keep a lease for ever", async () => {
     const story = new Leases(210, { server: { leaseCheckpointIntervalMs: 2_000 } });
     const client = await story.client();
     await story.leader();
@@ -288,7 +288,7 @@ describe("a change of leaders", () => {
     // Without checkpoints it would have all of its 20 s again.
     const { ttl } = await story.settle(client.lease.timeToLive(id));
     expect(ttl).toBeLessThan(13);
-    // A renewal clears what was committed: the next leader gives it its whole TTL.
+    // A renewal clears the checkpoint, so the next leader grants the full TTL.
     const { deadline } = await story.settle(client.lease.keepAliveOnce(id));
     story.cluster.kill(await story.leader(), "process");
     await story.world.runFor(4_000);
@@ -302,7 +302,7 @@ describe("a change of leaders", () => {
   });
 });
 
-test("a thousand leases that end together are all gone within seconds, and others are served meanwhile", async () => {
+test("a thousand leases that expire together are gone within seconds, while other requests are served", async () => {
   const story = new Leases(211);
   const leader = await story.leader();
   const client = await story.client(leader);
@@ -320,11 +320,11 @@ test("a thousand leases that end together are all gone within seconds, and other
   expect(await story.settle(client.get("many/", { prefix: true, countOnly: true }))).toMatchObject({ count: 0 });
 });
 
-describe("a thousand leases through ten changes of leaders", () => {
+describe("a thousand leases across ten leader changes", () => {
   const LEASES = 1_000;
   const CHANGES = 10;
 
-  test.each([301, 302])("none ends early, none late, none is left behind (seed %i)", async (seed) => {
+  test.each([301, 302])("none expires early or late, and none is leaked (seed %i)", async (seed) => {
     const story = new Leases(seed);
     const { world, cluster } = story;
     await story.leader();
@@ -336,7 +336,7 @@ describe("a thousand leases through ten changes of leaders", () => {
       members: await Promise.all(cluster.names.map((name) => story.client(name))),
     });
     await story.settle(leases.start());
-    // One that leads again, in a later term, has begun all deadlines anew as another would have.
+    // A member that is re-elected in a later term resets all deadlines too.
     const reign = (): string | undefined => {
       const { leader } = cluster;
       return leader === undefined ? undefined : `${leader} in term ${cluster.server(leader)?.status().term}`;
@@ -367,7 +367,7 @@ describe("a thousand leases through ten changes of leaders", () => {
       await world.runFor(1_000 + random() * 2_000);
     }
     await story.leader();
-    // A new leader gives every lease its TTL anew, renewed or not: what a renewal does shows where no change follows it.
+    // A new leader resets every TTL, so a renewal is observable only if no leader change follows it.
     await world.runFor(4_000);
     leases.stopRenewing();
     const limit = story.now + (CHANGES + 1) * (30_000 + ELECTION_MS);
@@ -377,7 +377,7 @@ describe("a thousand leases through ten changes of leaders", () => {
     expect(census.verdict()).toEqual({ verdict: "ok" });
     expect(census.metrics).toMatchObject({ leases: LEASES, ended: LEASES });
     expect(census.metrics.leaderChanges).toBeGreaterThanOrEqual(CHANGES);
-    // Not because nothing was seen.
+    // Make sure that the run was not vacuous.
     expect(census.metrics.counts).toBeGreaterThan(100);
     expect(census.metrics.mostOverdueMs).toBeGreaterThan(2_000);
     expect(census.metrics.renewals).toBeGreaterThan(100);

@@ -1,4 +1,4 @@
-/** Members check one password at a time. So after a restart, the users of a busy member wait for their logins. */
+/** A member checks one password at a time. So after a restart, the users of a busy member queue for authentication. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -20,7 +20,7 @@ class Scene extends Story {
     this.#protocol = protocol;
   }
 
-  /** Each name is also the password. All may do everything. */
+  /** Each name is also the password. All users have all permissions. */
   async users(names: readonly string[]): Promise<void> {
     const ask = (request: Request): Promise<unknown> =>
       this.world.settle(this.cluster.server(this.cluster.leader!)!.handle(request, { timeoutMs: 5_000 }));
@@ -48,8 +48,8 @@ class Scene extends Story {
   }
 }
 
-describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protocol) => {
-  test("a hundred users log in at once after a restart, and calls, watches and leases go on", async () => {
+describe.each<Protocol>(["quorate", "etcd"])("over the %s protocol", (protocol) => {
+  test("a hundred users authenticate at once after a restart, and calls, watches and leases continue", async () => {
     const scene = await new Scene(1, protocol).ready();
     const { world, cluster } = scene;
     const names = ["root", ...Array.from({ length: 99 }, (_, i) => `user${i}`)];
@@ -80,7 +80,7 @@ describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protoco
     expect((await world.settle(second.lease.timeToLive(id))).ttl).toBeGreaterThan(0);
   });
 
-  test("a wrong password is told at once, although another member is dead", async () => {
+  test("a wrong password fails at once, although another member is down", async () => {
     const scene = await new Scene(3, protocol).ready();
     await scene.users(["root"]);
     const { cluster } = scene;
@@ -91,11 +91,11 @@ describe.each<Protocol>(["quorate", "etcd"])("over the protocol of %s", (protoco
   });
 });
 
-test("a client that cannot log in because most members are gone says so", async () => {
+test("a client that cannot authenticate without a quorum reports the missing members", async () => {
   const scene = await new Scene(3, "quorate").ready();
   const { cluster } = scene;
   const client = await scene.client("ann");
-  // Users are off. Only a majority can say whether that is still true.
+  // Authentication is disabled. Only a quorum can confirm that this is still true.
   for (const name of ["n2", "n3"]) cluster.kill(name, "process");
   const { error, afterMs } = await scene.failure(client.put("a", "1", { timeoutMs: 8_000 }));
   expect(error).toMatchObject({ outcome: "rejected", details: { missingMembers: expect.stringContaining("n2") } });
@@ -103,7 +103,7 @@ test("a client that cannot log in because most members are gone says so", async 
   expect(afterMs).toBeLessThan(8_100);
 });
 
-test("a configuration goes on after somebody has deleted its user and created it again", async () => {
+test("a ConfigWatcher continues after its user is deleted and recreated", async () => {
   const scene = await new Scene(1, "quorate").ready();
   const { world } = scene;
   await scene.users(["root", "ann"]);

@@ -1,4 +1,4 @@
-/** Clusters whose values are long, so that the state refers to the log: nothing is lost while members crash and the log is collected. */
+/** The value log: no large value is lost while members crash and the log is garbage collected. */
 import { expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
 import { Story } from "../../support/story.ts";
@@ -9,12 +9,12 @@ const POWERS = ["process", "power loss", "torn write"] as const;
 
 const textOf = (n: number): string => `${n}:`.padEnd(SIZES[n % SIZES.length]!, String.fromCharCode(97 + (n % 26)));
 
-test.each([1, 2])("long values outlive crashes, snapshots and compactions (seed %i)", async (seed) => {
+test.each([1, 2])("large values survive crashes, snapshots and compactions (seed %i)", async (seed) => {
   const server = { flushBytes: 60_000, trailingBytes: 30_000 };
   const { cluster, world } = await new Story(seed, { server }).ready();
   const random = prng(seed);
   const client = await cluster.client("client");
-  /** The newest confirmed revision of each key. */
+  /** The newest acknowledged revision of each key. */
   const confirmed = new Map<string, number>();
   let puts = 0;
   const put = async (): Promise<void> => {

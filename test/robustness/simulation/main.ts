@@ -1,6 +1,7 @@
 /**
- * `npm run sim -- --seed N` replays one run; `--seconds S` runs seed after seed for S real seconds. A failure leaves its
- * folder (history, fault schedule, report.html) under .sim/ or `--out`, and prints one line that replays it.
+ * Deterministic simulation. `npm run sim -- --seed N` replays one run, and `--seconds S` runs seed after seed for S
+ * real seconds. A failure writes its directory (history, fault schedule, report.html) under .sim/ or `--out`, and
+ * prints the command that replays it.
  */
 import { randomInt as trueRandomInt } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -20,7 +21,7 @@ const USAGE =
   "       npm run sim -- --figure [--virtual 600] [--json]   how much faster than time: three nodes, 10 operations a second\n" +
   "example: npm run sim -- --seconds 60";
 
-/** Of virtual time, before the figure is taken. */
+/** Virtual time before the speed is measured. */
 const WARM_UP_SECONDS = 200;
 
 function number(text: string | undefined, name: string): number | undefined {
@@ -35,7 +36,7 @@ function save(report: SimReport, replay: string, out: string | undefined): void 
   writeRunFolder(join(root, `seed-${report.seed}`), summaryOf(report, replay), report.history);
 }
 
-/** Virtual time over processor time, which on an idle core is real time. Warm: the first minutes are the compiler's. */
+/** Measures the simulator's speed: virtual time divided by CPU time, after the JIT has warmed up. */
 async function figure(seconds: number, json: boolean): Promise<void> {
   const quiet = { seed: 1, nodes: 3, clients: 1, thinkMs: 90, faults: [] };
   await simulate({ ...quiet, seconds: WARM_UP_SECONDS });
@@ -88,7 +89,7 @@ async function main(): Promise<number> {
   const seconds = number(values.seconds, "seconds") ?? 30;
   const nodes = number(values.nodes, "nodes");
   const virtual = number(values.virtual, "virtual");
-  // One seed is the run it says; many are of everything that there is.
+  // A single seed runs the default workload. A series of seeds covers all workloads.
   const workload = values.workload ?? (given === undefined ? "all" : undefined);
   if (workload !== undefined && workload !== "all" && !WORKLOADS.includes(workload)) {
     throw new Error(`--workload is one of ${WORKLOADS.join(", ")}, all`);

@@ -1,4 +1,7 @@
-/** Each maintenance call meets each background job. A call succeeds or gets an accurate error, and the member goes on. */
+/**
+ * Each maintenance call runs concurrently with each background task. A call succeeds or gets an accurate error, and the
+ * member keeps running.
+ */
 import { promiseHooks } from "node:v8";
 import { expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";

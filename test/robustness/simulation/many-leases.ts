@@ -1,4 +1,4 @@
-/** Very many leases of random times to live, each with a key; some are renewed for a while. For `LeaseCensus`. */
+/** The workload for `LeaseCensus`: many leases with random TTLs and one key each. Some are renewed for a while. */
 import { StoreError } from "../../../src/base/errors.ts";
 import type { LeaseId } from "../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
@@ -14,9 +14,9 @@ export interface ManyLeasesOptions {
   readonly leases: number;
   /** Seconds. */
   readonly ttl: { readonly min: number; readonly max: number };
-  /** Of all members: grants and renews. */
+  /** A client of all members, for grants and renewals. */
   readonly client: Client;
-  /** Each of one member: they count in turn. */
+  /** One client per member. They list the leases in turn. */
   readonly members: readonly Client[];
 }
 
@@ -24,14 +24,14 @@ const PREFIX = "many-leases/";
 const CALL_MS = 1_500;
 const COUNT_EVERY_MS = 200;
 const RENEW_EVERY_MS = 40;
-/** Grants under way at once. */
+/** The grants in flight at once. */
 const GRANTS_MAX = 100;
 
 /** Grants thousands of leases, renews some of them, and counts them for a `LeaseCensus`. */
 export class ManyLeases {
   readonly #o: ManyLeasesOptions;
   readonly #running: Promise<void>[] = [];
-  /** Half of them: the others end as they were granted. */
+  /** Half of the leases. The others expire as granted. */
   readonly #renewable: LeaseId[] = [];
   #isRenewing = true;
   #isCounting = true;
@@ -54,7 +54,7 @@ export class ManyLeases {
     this.#isRenewing = false;
   }
 
-  /** Also counts once more, on each member, and tells what is left of their keys. */
+  /** Also lists once more on each member, and returns the number of remaining keys. */
   async stop(): Promise<number> {
     this.#isRenewing = false;
     this.#isCounting = false;
@@ -93,7 +93,7 @@ export class ManyLeases {
       census.renewed(id, sentAt, clock.now());
     } catch (error) {
       if (!StoreError.is(error)) throw error;
-      // It had ended, or nobody answered.
+      // It had expired, or there was no response.
       if (error.code !== "LEASE_NOT_FOUND") census.tried(id, clock.now());
     }
   }
@@ -104,14 +104,16 @@ export class ManyLeases {
       try {
         await this.#countOn(members[i % members.length]!, CALL_MS);
       } catch (error) {
-        // That member is down, or has no leader: then nobody can say what there is.
+        // That member is down or has no leader, so skip this listing.
         if (!StoreError.is(error)) throw error;
       }
       await sleep(this.#o.clock, COUNT_EVERY_MS);
     }
   }
 
-  /** The list is a member's own, so it is brought up to date first. Tells how many keys there are. */
+  /**
+   * The lease list is local to a member, so a linearizable read makes it catch up first. Returns the number of keys.
+   */
   async #countOn(member: Client, timeoutMs: number): Promise<number> {
     const { clock, census } = this.#o;
     const requestedAt = clock.now();

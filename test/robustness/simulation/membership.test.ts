@@ -1,4 +1,4 @@
-/** Members come and go while the cluster serves, told on virtual time. */
+/** Membership changes in a serving cluster, on virtual time. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { MemberId } from "../../../src/base/ids.ts";
@@ -34,13 +34,13 @@ async function bytesOf(stream: AsyncIterable<Uint8Array>): Promise<number> {
   return bytes;
 }
 
-/** The error with which a member ended. */
+/** The error with which a member stopped. */
 async function ending(world: SimulatedWorld, server: Server): Promise<string | undefined> {
   return (await world.settle(server.stopped))?.code;
 }
 
 describe("memberRemove", () => {
-  test("of a follower is answered, and the follower ends by name", async () => {
+  test("of a follower succeeds, and the follower stops with MEMBER_REMOVED", async () => {
     const { world, cluster, leader } = await started(201);
     const away = cluster.server(cluster.names.find((name) => name !== leader)!)!;
     const { result } = await world.settle(cluster.server(leader)!.handle({ kind: "memberRemove", id: away.id }, call));
@@ -49,7 +49,7 @@ describe("memberRemove", () => {
     await world.settle(cluster.server(leader)!.handle(put, call));
   });
 
-  test("of the leader, asked of itself, is answered, and the others go on", async () => {
+  test("of the leader, sent to itself, succeeds, and the others keep serving", async () => {
     const { world, cluster, leader } = await started(202);
     const old = cluster.server(leader)!;
     const { result } = await world.settle(old.handle({ kind: "memberRemove", id: old.id }, call));
@@ -62,7 +62,7 @@ describe("memberRemove", () => {
     for (const name of others) await world.settle(cluster.server(name)!.handle(put, call));
   });
 
-  test("of a member that is down leaves two that serve; when it comes back it is told, and ends by name", async () => {
+  test("of a member that is down leaves two that serve, and it stops with MEMBER_REMOVED when it returns", async () => {
     const { world, cluster, leader } = await started(203);
     const name = cluster.names.find((each) => each !== leader)!;
     const id: MemberId = cluster.server(name)!.id;
@@ -71,7 +71,7 @@ describe("memberRemove", () => {
     cluster.start(name);
     expect(await world.until(() => cluster.server(name) !== undefined, 10_000)).toBe(true);
     expect(await ending(world, cluster.server(name)!)).toBe("MEMBER_REMOVED");
-    // With an empty disk it cannot even begin.
+    // With an empty disk it cannot even start.
     cluster.kill(name, "power loss");
     world.host(name).replaceDisk();
     cluster.failures.length = 0;
@@ -82,9 +82,9 @@ describe("memberRemove", () => {
   });
 });
 
-/** M14: whoever stays alone may not be left in doubt about the change that left it alone. */
+/** The remaining member must learn that the change which left it alone is committed (M14). */
 describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%s)", (membershipTransition) => {
-  /** The other one serves by itself, and the removed one ends. */
+  /** The remaining member serves alone, and the removed one stops. */
   async function alone(world: SimulatedWorld, cluster: SimulatedCluster, stays: string, goes: Server): Promise<void> {
     expect(await world.until(() => cluster.server(stays)?.status().role === "leader", 60_000)).toBe(true);
     await world.settle(cluster.server(stays)!.handle(put, call));
@@ -99,7 +99,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     await alone(world, cluster, stays, goes);
   });
 
-  test.each([2, 20])("of the leader, which is cut off for %i s once it is removed", async (seconds) => {
+  test.each([2, 20])("of the leader, which is partitioned for %i s once it is removed", async (seconds) => {
     const { world, cluster, leader } = await started(214, 2, { membershipTransition });
     const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
     const removing = goes.handle({ kind: "memberRemove", id: goes.id }, call).catch(() => {});
@@ -126,7 +126,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     await alone(world, cluster, stays, goes);
   });
 
-  test("of the leader, and the other one stays away: the removed one waits, and gives what it has", async () => {
+  test("of the leader while the other stays down: the removed one waits, and can still serve its data", async () => {
     const { world, cluster, leader } = await started(219, 2, { membershipTransition });
     const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
     await world.settle(goes.handle(put, call));
@@ -143,7 +143,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
         ),
       );
     expect(await refused(goes)).toMatch(/was removed from the cluster; it is still needed until .*: leave it running$/);
-    // Also when it was restarted meanwhile: what it waits for is in its log.
+    // Also after a restart, because the change that it waits for is in its log.
     cluster.kill(leader, "power loss");
     cluster.start(leader);
     expect(await world.until(() => cluster.server(leader) !== undefined, 10_000)).toBe(true);
@@ -151,7 +151,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
     expect(await refused(cluster.server(leader)!)).toMatch(/leave it running$/);
     const endpoint = SimulatedCluster.clientUrl(leader);
     const client = await simulatedClient(world, "saver", [endpoint]);
-    // Who asks no member in particular does not mean this one.
+    // A request without an explicit endpoint must not be served by this member.
     await expect(world.settle(bytesOf(client.snapshot()))).rejects.toMatchObject({ code: "MEMBER_REMOVED" });
     const saved = await world.settle(bytesOf(client.snapshot({ endpoint })));
     expect(saved).toBeGreaterThan(100);
@@ -161,7 +161,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
   });
 
   test.each([216, 217, 218])(
-    "of the leader, and the power fails before the other's disk knows (seed %i)",
+    "of the leader, with a power loss before the other has persisted it (seed %i)",
     async (seed) => {
       const { world, cluster, leader } = await started(seed, 2, { membershipTransition });
       const [goes, stays] = [cluster.server(leader)!, cluster.names.find((name) => name !== leader)!];
@@ -180,7 +180,7 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
   );
 });
 
-test("a member that was added and removed before its first start is told so when it joins", async () => {
+test("a member that was added and removed before its first start gets an error when it joins", async () => {
   const { world, cluster, leader } = await started(205);
   const server = cluster.server(leader)!;
   const added = await world.settle(server.handle({ kind: "memberAdd", peerUrls: ["ws://n4:7401"] }, call));
@@ -192,7 +192,7 @@ test("a member that was added and removed before its first start is told so when
   await expect(world.settle(joining)).rejects.toMatchObject({ code: "MEMBER_REMOVED" });
 });
 
-test("the only founder of a cluster that has grown loses its data: no client takes its new cluster for the old one", async () => {
+test("if a grown cluster's only founder loses its data, no client mistakes its new cluster for the old one", async () => {
   const { world, cluster } = await started(212, 1);
   const client = await cluster.client("client");
   void cluster.addTemporaryMember(Infinity);
@@ -215,7 +215,7 @@ test("the only founder of a cluster that has grown loses its data: no client tak
 });
 
 describe("a member that never ran starts although another one is lost", () => {
-  /** One of three is lost, and two of the members in the list are no majority of it. */
+  /** One of three is lost, and two of the listed members are not a quorum. */
   async function withOneLost(seed: number, replaces: boolean) {
     const { world, cluster, leader } = await started(seed);
     const client = await cluster.client("client");
@@ -244,21 +244,21 @@ describe("a member that never ran starts although another one is lost", () => {
     await start({ kind: "join", id: member!.id, clusterId: server.peerClusterId, members, skipWaitForPeers: true });
   });
 
-  test("and it has the list of the founders, because it replaces one", async () => {
+  test("and it has the founders' list, because it replaces one", async () => {
     const { start } = await withOneLost(217, true);
     const members = ["n1", "n2", "n3"].map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
     await start({ kind: "static", clusterToken: "simulation", members, skipWaitForPeers: true });
   });
 });
 
-test("a client follows the members that have moved away from the addresses with which it was opened", async () => {
+test("a client follows members that have moved away from its initial endpoints", async () => {
   const { world, cluster } = await started(218, 1);
   const client = await cluster.client("client");
   await world.settle(client.put("a", "1"));
   void cluster.addTemporaryMember(Infinity);
   const isVoter = (name: string): boolean => cluster.server(name)?.status().conf.voters.length === 2;
   expect(await world.until(() => cluster.names.length === 2 && cluster.names.every(isVoter), 60_000)).toBe(true);
-  // The client asks once a minute.
+  // The client refreshes its endpoints once a minute.
   await world.runFor(61_000);
   const [old, now] = cluster.names.map((name) => cluster.server(name)!);
   await world.settle(now!.handle({ kind: "memberRemove", id: old!.id }, call));
@@ -266,7 +266,7 @@ test("a client follows the members that have moved away from the addresses with 
   await world.settle(client.put("a", "2"));
 });
 
-test("moveLeader hands leadership to the member named, and refuses what cannot lead", async () => {
+test("moveLeader transfers leadership to the target, and rejects a target that cannot lead", async () => {
   const { world, cluster, leader } = await started(204);
   const target = cluster.server(cluster.names.find((name) => name !== leader)!)!;
   await world.settle(cluster.server(leader)!.handle({ kind: "moveLeader", target: target.id }, call));
@@ -281,13 +281,13 @@ test("moveLeader hands leadership to the member named, and refuses what cannot l
 });
 
 describe("memberUpdate", () => {
-  test("after a restart members look first where an operator said, and then where the list of members says", async () => {
+  test("after a restart, members dial the updated URL first, and then the configured one", async () => {
     const { world, cluster, leader } = await started(215);
     const away = cluster.names.find((name) => name !== leader)!;
     const { id } = cluster.server(away)!;
     const peerUrls = ["ws://moved:7401"];
     await world.settle(cluster.server(leader)!.handle({ kind: "memberUpdate", id, peerUrls }, call));
-    // Until that is in the state on disk, too.
+    // Wait until the update is in the flushed state too.
     await world.runFor(60_000);
     for (const name of cluster.names) cluster.kill(name, "process");
     const { network, ...host } = world.host(leader).boot();

@@ -1,4 +1,4 @@
-/** Disks go back to an earlier moment, as if somebody put back the snapshots of virtual machines. */
+/** Disks are rolled back to an earlier state, as when snapshots of virtual machines are restored. */
 import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
@@ -15,7 +15,7 @@ class OldDisks extends Story {
     await this.world.runFor(2_000);
   }
 
-  /** Writes, and then puts the disks of these members back. They are down afterwards. */
+  /** Writes, and then rolls back the disks of these members. They are down afterwards. */
   async goBack(names: readonly string[]): Promise<void> {
     const back = names.map((name) => this.world.host(name).disk.checkpoint());
     await this.put("new");
@@ -29,7 +29,7 @@ class OldDisks extends Story {
   }
 }
 
-test("a member with an old copy of its data stops, and its error has the way back", async () => {
+test("a member with an old copy of its data stops, and its error says how to recover", async () => {
   const story = await new OldDisks(201).ready();
   const { cluster, world } = story;
   await story.put("old");
@@ -74,7 +74,7 @@ test("a member of another cluster with the same settings does not take part", as
   expect(result.kind === "range" && result.kvs.map(({ value }) => decodeUtf8(value))).toEqual(["production"]);
 });
 
-test("a majority goes back to old data: the member that still has the new data keeps it, and says so", async () => {
+test("if a quorum is rolled back, the member with the new data keeps it and reports that", async () => {
   const story = await new OldDisks(202).ready();
   const { cluster, world } = story;
   await story.put("old");
@@ -101,7 +101,7 @@ test("a majority goes back to old data: the member that still has the new data k
   expect(cluster.server(newest)!.status().applied).toBe(applied);
 });
 
-test("a majority goes back to old data, and elects the same terms again: a member that differs is named, and stops", async () => {
+test("if a quorum is rolled back and repeats the same terms, a diverged member is reported and stops", async () => {
   const story = await new OldDisks(204).ready();
   const { cluster, world } = story;
   await story.put("old");
@@ -132,7 +132,7 @@ test("a majority goes back to old data, and elects the same terms again: a membe
     `^${stays} (stopped|did not open): DATA_DIR_MISMATCH .* different data from a majority of the members`,
   );
   expect(story.errors).toMatch(differs);
-  // Its service manager starts it again. It must not answer a single read.
+  // Its service manager restarts it. It must not serve a single read.
   cluster.kill(stays, "process");
   cluster.start(stays);
   expect(await world.until(() => cluster.failures.length > 0 || cluster.server(stays) !== undefined, 10_000)).toBe(

@@ -1,4 +1,4 @@
-/** Writes that are sent more than once, told step by step on virtual time. */
+/** Deduplication of retried writes (thesis 6.3): scripted scenarios on virtual time. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
@@ -31,7 +31,7 @@ class Once extends Story {
     return result.kind === "register" ? result.clientId : expect.fail(result.kind);
   }
 
-  /** The revision that one attempt is told. */
+  /** Returns the revision in one attempt's response. */
   async put(via: string, value: string, operation: OperationId): Promise<number> {
     const request = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8(value) } as const;
     const { result } = await this.cluster.server(via)!.handle(request, { timeoutMs: 5_000, operation });
@@ -64,13 +64,16 @@ const of = (clientId: number, sequence = 1, lowestUnacknowledged = 1): Operation
   lowestUnacknowledged,
 });
 
-/** Of the client below: a greeting, a registration, three puts, a read, a transaction. As many come back. */
+/**
+ * The frames that the client below sends: a hello, a registration, three puts, a read and a transaction. It receives as
+ * many.
+ */
 const FRAMES = 7;
 
-describe("a connection that is cut", () => {
+describe("a connection that breaks", () => {
   const moments: readonly CutMoment[] = ["before sending", "after sending", "before receiving"];
   test.each(moments)(
-    "%s, at each step of a client's life: every write is answered, and is there once",
+    "%s, at each frame of a client: every write gets a response and is applied once",
     async (moment) => {
       const story = new Once(61, { nodes: 1 });
       await story.leader();
@@ -109,8 +112,8 @@ describe("a connection that is cut", () => {
   );
 });
 
-describe("one write at several members", () => {
-  test("at the same time: both callers are told the same, and it is there once", async () => {
+describe("one write sent to several members", () => {
+  test("concurrently: all callers get the same response, and it is applied once", async () => {
     const story = new Once(62);
     const leader = await story.leader();
     const client = await story.register(leader);
@@ -120,7 +123,7 @@ describe("one write at several members", () => {
     expect(await story.values()).toEqual(["1"]);
   });
 
-  test("one after the other, with another leader and a member that got the ledger with a snapshot", async () => {
+  test("sequentially, with another leader and a member that got the client sessions from a snapshot", async () => {
     const story = new Once(63, { server: { trailingEntries: 1, trailingBytes: 100, flushIntervalMs: 50 } });
     const { world, cluster } = story;
     const leader = await story.leader();
@@ -128,7 +131,7 @@ describe("one write at several members", () => {
     const client = await story.register(leader);
     cluster.kill(late, "power loss");
     const told = await story.settle(story.put(leader, "1", of(client)));
-    // Until the leader counts it out: for a follower that it hears of it keeps the log.
+    // Wait until the leader considers it inactive. The leader retains the log for active followers.
     await world.runFor(3_000);
     for (let i = 0; i < 30; i++) await story.settle(story.put(leader, `other ${i}`, of(client, 2 + i)));
     await world.runFor(500);
@@ -142,7 +145,7 @@ describe("one write at several members", () => {
     expect(new Set(cluster.names.map((name) => cluster.server(name)!.status().stateHash)).size).toBe(1);
   });
 
-  test("after a power cut of all members, before and after the state was flushed", async () => {
+  test("after a power loss on all members, before and after the state was flushed", async () => {
     for (const flushIntervalMs of [50, 100_000]) {
       const story = new Once(64, { server: { flushIntervalMs } });
       const { world, cluster } = story;
@@ -161,7 +164,7 @@ describe("one write at several members", () => {
     }
   });
 
-  test("placed in the log of a leader that is cut off, and again with the next one", async () => {
+  test("appended by a partitioned leader, and retried on the next one", async () => {
     const story = new Once(65);
     const { world, cluster } = story;
     const old = await story.leader();
@@ -176,7 +179,7 @@ describe("one write at several members", () => {
     expect(await world.until(() => elected() !== undefined, 30_000)).toBe(true);
     const told = await story.settle(story.put(elected()!, "1", of(client)));
     cluster.heal();
-    // Of its own attempt the old leader may say what it likes, but not that it is another write's.
+    // The old leader may report any outcome for its own attempt, but not another write's revision.
     expect([String(told), "rejected", "unknown"]).toContain(await story.settle(first));
     expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
     expect(await story.values()).toEqual(["1"]);
@@ -203,10 +206,10 @@ test("after all members lost their data: an old client's writes do not reach the
   expect(await story.values()).toEqual(["2", "4"]);
 });
 
-describe("registrations expire", () => {
+describe("client sessions expire", () => {
   const IDLE_MS = 2_000;
 
-  test("of a client that is silent, on every member; the next write takes a new one, and is applied once", async () => {
+  test("on every member if the client is idle, and its next write opens a new one and is applied once", async () => {
     const story = new Once(66, { server: { clientIdleMs: IDLE_MS } });
     const { world, cluster } = story;
     await story.leader();
@@ -216,7 +219,7 @@ describe("registrations expire", () => {
       cluster.names.map((name) => cluster.server(name)!.metricSources().counts.clientSessions.clients);
     await world.runFor(IDLE_MS - 500);
     expect(clients()).toEqual([1, 1, 1]);
-    // Idle for at least so long, at most an eighth more, and a round.
+    // The idle time, at most an eighth more, and one round.
     await world.runFor(500 + IDLE_MS / 8 + 100);
     expect(clients()).toEqual([0, 0, 0]);
     await story.settle(client.put("a", "2"));
@@ -224,7 +227,7 @@ describe("registrations expire", () => {
     expect(await story.values()).toEqual(["1", "2"]);
   });
 
-  test("not of one that writes; and a new leader gives each its time anew", async () => {
+  test("but not while the client writes, and a new leader resets their timers", async () => {
     const story = new Once(67, { server: { clientIdleMs: IDLE_MS } });
     const { world, cluster } = story;
     const leader = await story.leader();
@@ -234,7 +237,7 @@ describe("registrations expire", () => {
       await story.settle(story.put(leader, `${i}`, of(busy, i, i)));
       await world.runFor(IDLE_MS / 5);
       if (i !== 4) continue;
-      // Before the silent one's time is up: with the next leader it begins again.
+      // Change the leader before the idle client's session expires, which resets its timer.
       cluster.kill(leader, "process");
       expect(await world.until(() => cluster.leader !== undefined && cluster.leader !== leader, 30_000)).toBe(true);
       cluster.start(leader);
@@ -250,7 +253,7 @@ describe("registrations expire", () => {
     expect(await story.values()).not.toContain("late");
   });
 
-  test("while a write is in doubt: it ends unknown, was applied once, and the client's next write is well", async () => {
+  test("while a write is in doubt: its outcome is unknown, it was applied once, and the next write succeeds", async () => {
     const story = new Once(68, { nodes: 1, server: { clientIdleMs: IDLE_MS } });
     const { world, cluster } = story;
     await story.leader();
@@ -264,7 +267,7 @@ describe("registrations expire", () => {
     doubtful.catch(() => {});
     await world.runFor(50);
     expect(await story.values()).toEqual(["1", "2"]);
-    // As long as the client's process is stopped nobody repeats it.
+    // The write is not retried while the client's process is paused.
     world.host("client0").pause();
     await world.runFor(2 * IDLE_MS);
     expect(cluster.server("n1")!.metricSources().counts.clientSessions.clients).toBe(0);

@@ -1,4 +1,4 @@
-/** Seeds that once failed, each with one line on what it found. They stay for ever. */
+/** Regression seeds, each with one line on the bug that it found. They are never removed. */
 import type { SimOptions } from "./simulate.ts";
 
 export const REGRESSIONS: readonly (SimOptions & { readonly found: string })[] = [

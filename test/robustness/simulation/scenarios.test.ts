@@ -1,4 +1,4 @@
-/** Stories about faults that must end well, told step by step on virtual time. */
+/** Scripted fault scenarios on virtual time. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -49,7 +49,7 @@ describe("scenarios", () => {
     expect(await story.get(old, "a")).toBe("2");
   });
 
-  test("a new program does not lose its time at a member that is cut off", async () => {
+  test("a new client does not waste its timeout on a partitioned member", async () => {
     const story = new Scenario(112);
     const { cluster, world } = story;
     await story.put(await story.leader(), "a", "1");
@@ -64,7 +64,7 @@ describe("scenarios", () => {
     }
   });
 
-  test("a leader whose disk hangs hands leadership over, also where its first attempt is lost", async () => {
+  test("a leader whose disk hangs transfers its leadership, also if its first attempt is lost", async () => {
     const story = new Scenario(109);
     const { cluster, world } = story;
     const slow = await story.leader();
@@ -82,7 +82,7 @@ describe("scenarios", () => {
     expect(await story.get(slow, "k")).toBe("v");
   });
 
-  test("a member that is cut off answers writes and linearizable reads with an error in bounded time", async () => {
+  test("a partitioned member fails writes and linearizable reads in bounded time", async () => {
     const story = new Scenario(102);
     const leader = await story.leader();
     await story.put(leader, "a", "1");
@@ -98,7 +98,7 @@ describe("scenarios", () => {
     expect(await story.get(alone, "a", true)).toBe("1");
   });
 
-  test("a power cut of every member at once loses nothing that was acknowledged", async () => {
+  test("a power loss on all members at once loses no acknowledged write", async () => {
     const story = new Scenario(103);
     const { cluster, world } = story;
     for (let round = 0; round < 5; round++) {
@@ -112,7 +112,7 @@ describe("scenarios", () => {
     }
   });
 
-  test("a follower that was down until its log is gone catches up by snapshot", async () => {
+  test("a follower that was down until the log was compacted catches up by snapshot", async () => {
     const story = new Scenario(104, { server: { trailingEntries: 3, trailingBytes: 500, flushIntervalMs: 100 } });
     const { cluster, world } = story;
     const leader = await story.leader();
@@ -128,7 +128,7 @@ describe("scenarios", () => {
     expect(story.server(away).status().stateHash).toBe(story.server(leader).status().stateHash);
   });
 
-  test("a member that is back within seconds finds the log of those seconds, whoever leads then", async () => {
+  test("a member that returns within seconds catches up from the log, whichever member leads", async () => {
     const story = new Scenario(107, { server: { trailingEntries: 3, trailingBytes: 16_000, flushIntervalMs: 100 } });
     const { cluster, world } = story;
     const first = await story.leader();
@@ -158,7 +158,7 @@ describe("scenarios", () => {
     const others = cluster.names.filter((name) => name !== old);
     cluster.kill(old, "process");
     const diedAt = world.clock.now();
-    // Both have seen its connection end when their loops stand still, and both ask for votes when they go on.
+    // Both followers are paused after seeing its connection close, and both campaign when they resume.
     await world.runFor(10);
     for (const name of others) world.host(name).pause();
     await world.runFor(50);
@@ -167,21 +167,24 @@ describe("scenarios", () => {
     expect(world.clock.now() - diedAt).toBeLessThan(100);
   });
 
-  test.each([0, 1, 2, 3])("a leader that stops does not hand over to follower %i, which just died", async (which) => {
-    const story = new Scenario(109, { nodes: 5 });
-    const { cluster, world } = story;
-    const old = await story.leader();
-    await story.put(old, "a", "1");
-    cluster.kill(cluster.names.filter((name) => name !== old)[which]!, "process");
-    await world.runFor(10);
-    const beganAt = world.clock.now();
-    await world.settle(story.server(old).close());
-    cluster.kill(old, "process");
-    expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
-    expect(world.clock.now() - beganAt).toBeLessThan(200);
-  });
+  test.each([0, 1, 2, 3])(
+    "a leader that shuts down does not transfer leadership to follower %i, which just died",
+    async (which) => {
+      const story = new Scenario(109, { nodes: 5 });
+      const { cluster, world } = story;
+      const old = await story.leader();
+      await story.put(old, "a", "1");
+      cluster.kill(cluster.names.filter((name) => name !== old)[which]!, "process");
+      await world.runFor(10);
+      const beganAt = world.clock.now();
+      await world.settle(story.server(old).close());
+      cluster.kill(old, "process");
+      expect(await world.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
+      expect(world.clock.now() - beganAt).toBeLessThan(200);
+    },
+  );
 
-  /** Writers that go on until told to stop, each call through the leader of the moment. Counts what was acknowledged. */
+  /** Writers that run until stopped, each call through the current leader. Records the acknowledged writes. */
   function writers(
     story: Scenario,
     count: number,
@@ -200,7 +203,7 @@ describe("scenarios", () => {
           await server.handle(request, { timeoutMs: 5_000 });
           acknowledged.set(key, value);
         } catch {
-          acknowledged.delete(key); // what is there now is not known
+          acknowledged.delete(key); // its value is now unknown
         }
         await new Promise<void>((resolve) => world.clock.after(5, resolve));
       }
@@ -239,7 +242,7 @@ describe("scenarios", () => {
     expect(load.acknowledged.size).toBe(1_000);
   });
 
-  test("a power cut at any moment of a snapshot's arrival leaves a member that can start", async () => {
+  test("a power loss at any point of a snapshot transfer leaves a member that can start", async () => {
     const story = new Scenario(106, { server: { trailingEntries: 3, trailingBytes: 500, flushIntervalMs: 50 } });
     const { cluster, world } = story;
     const leader = await story.leader();
@@ -255,7 +258,7 @@ describe("scenarios", () => {
       cluster.kill(away, "power loss");
       await world.runFor(200);
     }
-    // Both sides of the switch were hit: cuts before it, and after it.
+    // Power was lost both before and after the switch to the snapshot.
     expect(installed).toBeGreaterThan(5);
     expect(installed).toBeLessThan(45);
     cluster.start(away);
@@ -268,7 +271,7 @@ describe("scenarios", () => {
     { up: 0, seed: 107 },
     { up: 1, seed: 108 },
     { up: 2, seed: 109 },
-  ])("a wiped member never votes ($up of its peers up), and is refused once one answers", async ({ up, seed }) => {
+  ])("a wiped member never votes ($up of its peers up), and is rejected once a peer responds", async ({ up, seed }) => {
     const story = new Scenario(seed);
     const { cluster, world } = story;
     const leader = await story.leader();
@@ -281,7 +284,7 @@ describe("scenarios", () => {
       const running = peers.slice(0, up);
       for (const name of ["n1", ...running]) cluster.start(name);
       await world.runFor(30_000);
-      // One peer with the wiped member would be a majority, if that voted.
+      // One peer and the wiped member would be a quorum if it voted.
       expect(cluster.leader !== undefined).toBe(up === 2);
       expect(cluster.server("n1")).toBeUndefined();
       if (up > 0)
@@ -296,7 +299,7 @@ describe("scenarios", () => {
     expect(await story.get(cluster.leader!, "a")).toBe("1");
   });
 
-  test("all founders of a cluster that has grown lose their data: they hear of it from the member that came later", async () => {
+  test("if all founders of a grown cluster lose their data, they learn that from the later member", async () => {
     const story = new Scenario(110);
     const { cluster, world } = story;
     await story.put(await story.leader(), "a", "1");

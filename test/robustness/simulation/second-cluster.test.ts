@@ -1,4 +1,7 @@
-/** A cluster has grown from one member. That member loses its data, and would serve alone, as a second cluster. */
+/**
+ * Split brain prevention. A cluster has grown from one member. That member loses its data, and would serve alone as a
+ * second cluster.
+ */
 import { expect, onTestFinished, test } from "vitest";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";

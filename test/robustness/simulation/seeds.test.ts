@@ -1,4 +1,7 @@
-/** Whole clusters under drawn faults. The fixed seeds find what was broken; the commit's seed finds something new. */
+/**
+ * Deterministic simulation of whole clusters under random faults. The fixed seeds catch regressions, and the seed from
+ * the commit explores new runs.
+ */
 import { execFileSync } from "node:child_process";
 import { describe, expect, test } from "vitest";
 import { FAULT_KINDS } from "../../../src/testing/index.ts";
@@ -14,11 +17,11 @@ function commitSeed(): number {
     });
     return Number.parseInt(commit.slice(0, 8), 16);
   } catch {
-    return 1; // an unpacked archive has no commit: the fixed seeds carry the run
+    return 1; // an unpacked archive has no commit, so use a fixed seed
   }
 }
 
-/** What the fixed seeds went through together. */
+/** The faults and rare events of all fixed seeds together. */
 const struck = new Counters();
 const drawn = commitSeed();
 
@@ -39,7 +42,7 @@ async function holds(options: SimOptions): Promise<SimReport> {
   return report;
 }
 
-describe("a cluster under faults keeps its promises", () => {
+describe("a cluster under faults keeps its guarantees", () => {
   test.each([1, 2, 3, 4, 5, 6, 7, 8])("seed %i", async (seed) => {
     await holds({ seed, seconds: 20 });
   });
@@ -49,13 +52,13 @@ describe("a cluster under faults keeps its promises", () => {
     await holds({ seed: drawn, seconds: 20 });
   });
 
-  test("every kind of fault at once strikes, and hashes are compared", async () => {
+  test("every kind of fault is injected at once, and hashes are compared", async () => {
     const report = await holds({ seed: 42, nodes: 3, seconds: 60, faults: FAULT_KINDS });
     expect(report.hashComparisons).toBeGreaterThan(50);
     expect(Object.values(report.faults).filter((count) => count > 0).length).toBeGreaterThan(6);
   });
 
-  test("without faults nothing is refused", async () => {
+  test("without faults no outcome is unknown", async () => {
     const report = await holds({ seed: 9, nodes: 3, seconds: 10, faults: [] });
     expect(report.operations.unknown).toBe(0);
   });
@@ -68,13 +71,13 @@ describe("users do what their roles allow, and nothing else", () => {
   });
 });
 
-describe("leases under faults keep their promises", () => {
+describe("leases under faults keep their guarantees", () => {
   test.each([21, 22, 23, 24, 25, 26, drawn])("seed %i", async (seed) => {
     const report = await holds({ seed, seconds: 25, workload: "leases" });
     expect(report.verdicts).toHaveProperty(["no lease is left behind"]);
   });
 
-  test("every kind of fault at once, and what leases have left is committed often", async () => {
+  test("every kind of fault at once, with frequent lease checkpoints", async () => {
     await holds({
       seed: 27,
       nodes: 3,
@@ -85,13 +88,13 @@ describe("leases under faults keep their promises", () => {
     });
   });
 
-  test("without faults each ends within a second of its deadline", async () => {
+  test("without faults each expires within a second of its deadline", async () => {
     const report = await holds({ seed: 28, nodes: 3, seconds: 20, workload: "leases", faults: [] });
     expect(report.operations.unknown).toBe(0);
   });
 });
 
-describe("watches under faults keep their promises", () => {
+describe("watches under faults keep their guarantees", () => {
   test.each([31, 32, 33, 34, 35, 36, drawn])("seed %i", async (seed) => {
     const report = await holds({
       seed,
@@ -104,7 +107,7 @@ describe("watches under faults keep their promises", () => {
     }
   });
 
-  test("every kind of fault at once, and catching up is by snapshot", async () => {
+  test("every kind of fault at once, with catch-up by snapshot", async () => {
     await holds({
       seed: 37,
       nodes: 3,
@@ -116,10 +119,10 @@ describe("watches under faults keep their promises", () => {
   });
 });
 
-describe("a quota that is hit again and again under faults, with little history kept", () => {
+describe("a quota that is hit repeatedly under faults, with little history kept", () => {
   const drawn = commitSeed();
   const options = { nodes: 3, clients: 6 } as const;
-  // A tenth of it, free when the alarm goes, is more than a put is reckoned at.
+  // A tenth of the quota, which is free when the alarm clears, exceeds the estimated size of a put.
   const server = {
     quotaBackendBytes: 4_000,
     autoCompactionMode: "revision",
@@ -129,7 +132,7 @@ describe("a quota that is hit again and again under faults, with little history 
   } as const;
   test.each([41, 43, drawn])("seed %i", async (seed) => {
     const report = await holds({ ...options, seed, seconds: 20, server });
-    // Refused writes are held against what is there: none of them may show.
+    // Rejected writes are checked against the store: none of them may appear.
     expect(report.errors.NO_SPACE).toBeGreaterThan(5);
     expect(report.verdicts).toHaveProperty(["alarms end by themselves"]);
   });
@@ -154,7 +157,7 @@ describe("writes are applied exactly once under faults", () => {
     expect(report.verdicts).toHaveProperty(["exactly once"]);
   });
 
-  test("every kind of fault at once, and registrations expire all the time", async () => {
+  test("every kind of fault at once, with client sessions expiring constantly", async () => {
     await holds({
       seed: 45,
       nodes: 3,
@@ -166,7 +169,7 @@ describe("writes are applied exactly once under faults", () => {
   });
 });
 
-describe("locks, elections and configs under faults keep their promises", () => {
+describe("locks, elections and configs under faults keep their guarantees", () => {
   const drawn = commitSeed();
   const SEEDS = {
     lock: [51, 52, drawn],
@@ -181,7 +184,7 @@ describe("locks, elections and configs under faults keep their promises", () => 
   ];
 
   test.each(["lock", "election", "lock-service", "election-service"] as const)(
-    "%s: holders stopped past their TTL, others that die",
+    "%s: some holders are paused past their TTL, and others crash",
     async (workload) => {
       const totals = { turns: 0, lost: 0, stops: 0 };
       for (const seed of SEEDS[workload]) {
@@ -192,14 +195,15 @@ describe("locks, elections and configs under faults keep their promises", () => 
         if (seed === drawn) continue;
         for (const name of ["turns", "lost", "stops"] as const) totals[name] += metrics[name] ?? 0;
       }
-      // What is never lost is not tested. By the fixed seeds alone: what a commit draws may be a quiet run.
+      // The runs must lose some locks to test anything. Count only the fixed seeds, because the commit's may give a
+      // quiet run.
       expect(totals.turns).toBeGreaterThan(20);
       expect(totals.lost).toBeGreaterThan(0);
       expect(totals.stops).toBeGreaterThan(5);
     },
   );
 
-  test("config: every watcher ends on the newest, through compactions", async () => {
+  test("config: every watcher ends on the newest value, despite compactions", async () => {
     for (const seed of SEEDS.config) {
       const { verdicts, metrics } = await holds({ seed, seconds: 15, workload: "config" });
       for (const promise of ["report what was written", "go forwards", "end on the newest"]) {
@@ -214,7 +218,7 @@ describe("locks, elections and configs under faults keep their promises", () => 
   });
 });
 
-describe("clients that speak etcd's gRPC, as to a real etcd, keep the promises too", () => {
+describe("clients that use etcd's gRPC API get the same guarantees", () => {
   test.each([
     { seed: 71, workload: "kv" },
     { seed: 72, workload: "watches" },
@@ -222,13 +226,13 @@ describe("clients that speak etcd's gRPC, as to a real etcd, keep the promises t
   ])("$workload", async (options) => {
     const faults = ["kill", "leader isolation"] as const;
     const report = await holds({ ...options, seconds: 10, nodes: 3, protocol: "etcd", faults });
-    // They repeat no write whose outcome is unknown.
+    // They retry no write whose outcome is unknown.
     expect(report.operations.unknown).toBeGreaterThan(0);
   });
 });
 
-/** So many clients that what arrives during one write to the log is several requests. */
-describe("requests that share an entry keep their promises under faults", () => {
+/** Enough clients that several requests arrive during one WAL write. */
+describe("requests batched into one entry keep their guarantees under faults", () => {
   const busy = { nodes: 3, clients: 12, thinkMs: 1 } as const;
   test("of every kind", async () => {
     const report = await holds({ ...busy, seed: 71, seconds: 3 });
@@ -242,8 +246,8 @@ describe("requests that share an entry keep their promises under faults", () => 
   });
 });
 
-/** Dense faults of every kind, and those of which rare things come. Together with the seeds above they reach everything. */
-describe("everything happens often", () => {
+/** Dense faults of every kind, and those that cause rare events. With the seeds above, they cover every counter. */
+describe("every fault and rare event is covered", () => {
   const all = { nodes: 3, seconds: 60, faults: FAULT_KINDS, meanPauseMs: 300 };
   /** Faults are what these runs are for: a few dozen operations between two of them are enough. */
   const calm = { ...all, thinkMs: 300 };
@@ -259,7 +263,7 @@ describe("everything happens often", () => {
     { ...all, seed: 62, faults: ["bit flip", "torn write", "disk full"], workload: "bank" },
     { ...all, seed: 63, faults: ["compaction", "kill"], workload: "watches", clients: 2 },
     { ...all, seed: 65, faults: ["compaction"], workload: "watches", clients: 2 },
-    // A leader whose clients go on writing to it while it is alone has something to cut away afterwards.
+    // An isolated leader whose clients keep writing has entries to truncate afterwards.
     {
       ...{ ...all, seed: 64, faults: ["leader isolation"], clients: 12, meanPauseMs: 1_500 },
       server: { trailingEntries: 5_000 },
@@ -269,7 +273,7 @@ describe("everything happens often", () => {
     await holds(options);
   });
 
-  test.each(FAULT_KINDS)("the fixed seeds meet: %s", (kind) => {
+  test.each(FAULT_KINDS)("the fixed seeds inject: %s", (kind) => {
     expect(struck.get(kind), kind).toBeGreaterThanOrEqual(RARE_AT_LEAST);
   });
 
@@ -289,6 +293,6 @@ test("the same seed gives the same trace, byte for byte, and another seed anothe
   expect(other.traceHash).not.toBe(one.traceHash);
 });
 
-describe.skipIf(REGRESSIONS.length === 0)("what once failed", () => {
+describe.skipIf(REGRESSIONS.length === 0)("regression seeds", () => {
   for (const { found, ...options } of REGRESSIONS) test(`seed ${options.seed}: ${found}`, () => holds(options));
 });

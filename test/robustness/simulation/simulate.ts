@@ -1,6 +1,6 @@
 /**
- * Runs a whole cluster and its clients from one seed. While faults strike, no acknowledged write may be lost. After the
- * faults, every call must be answered, and the members must agree.
+ * Deterministic simulation: runs a whole cluster and its clients from one seed. During the faults, no acknowledged
+ * write may be lost. After the faults, every call must complete, and the members must agree.
  */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -43,7 +43,7 @@ export interface SimOptions {
   readonly seconds?: number;
   /** How many clients work at the same time. Default: drawn from the seed. */
   readonly clients?: number;
-  /** With `false`, clients do not number their writes, and repeat none whose outcome is unknown. Default true. */
+  /** With `false`, clients send no sequence numbers, and retry no write whose outcome is unknown. Default true. */
   readonly exactlyOnce?: boolean;
   /** Whether all clients prefer the leader. Default: each client decides by chance. */
   readonly preferLeader?: boolean;
@@ -54,9 +54,9 @@ export interface SimOptions {
   /**
    * What the clients do: one of `WORKLOADS`. Default "kv".
    *
-   * "kv" reads and writes a few keys, and "watches" also watches them. "once" checks that repeated writes are applied
-   * only once. "lock", "election" and "config" use the recipes. "lock-service" and "election-service" also use the
-   * members' services. Each other workload tests one promise.
+   * "kv" reads and writes a few keys, and "watches" also watches them. "once" checks that retried writes are applied
+   * only once. "lock", "election" and "config" use the concurrency primitives. "lock-service" and "election-service"
+   * also use the members' services. Each other workload tests one guarantee.
    */
   readonly workload?: string;
   /** The kinds of faults that may happen. `[]` means no faults. Default: drawn from the seed. */
@@ -77,14 +77,14 @@ export interface SimReport {
   readonly nodes: number;
   /** Every verdict is "ok". */
   readonly ok: boolean;
-  /** One verdict for each promise. */
+  /** One verdict for each guarantee. */
   readonly verdicts: Readonly<Record<string, Verdict>>;
   readonly operations: WorkloadCounts;
   /** How often each error code was returned. */
   readonly errors: Readonly<Record<string, number>>;
   /** Further counters of the workload. */
   readonly metrics: Readonly<Record<string, number>>;
-  /** How often each kind of fault struck. */
+  /** How often each kind of fault was injected. */
   readonly faults: Readonly<Record<string, number>>;
   /** How often each rare event happened (counters.ts). */
   readonly rareEvents: Readonly<Record<string, number>>;
@@ -114,8 +114,8 @@ export const WORKLOADS: readonly string[] = ["kv", "watches", ...Object.keys(LOA
 const CUT_CHANCE = 0.02;
 
 /**
- * Runs a cluster with clients and faults on virtual time, and checks every promise. The run depends only on its
- * options. Rejects with `BAD_CONFIG` if they are wrong.
+ * Runs a cluster with clients and faults on virtual time, and checks every guarantee. The run depends only on its
+ * options. Rejects with `BAD_CONFIG` if they are invalid.
  *
  * @example
  * const report = await simulate({ seed: 7, nodes: 3, seconds: 10 });
@@ -152,7 +152,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
       flushIntervalMs: randomInt(shape, 50, 2_000),
       requestTimeoutMs: 5_000,
       ...(compacts ? compactionFrom(housekeeping) : {}),
-      // Let the registrations of clients expire while these clients still write.
+      // Let client sessions expire while their clients still write.
       ...(workloadName === "once" ? { clientIdleMs: randomInt(shape, 500, 8_000) } : {}),
       membershipTransition: world.random("joint")() < 0.5 ? "joint" : "auto",
       ...options.server,
@@ -189,14 +189,14 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     calls: clients.map((client) => (request, call) => client.request(request, call)),
     keys: randomInt(shape, 1, 6),
     thinkMs: options.thinkMs ?? randomInt(shape, 10, 200),
-    // An alarm ends when a tenth of the quota is free. A value longer than that would raise the alarm again at once.
+    // An alarm clears when a tenth of the quota is free. A larger value would raise it again at once.
     valueBytes: Math.min(LONGEST_VALUE, (options.server?.quotaBackendBytes ?? Infinity) / 10),
     ...(turns === undefined ? {} : { turn: turns.turn() }),
   });
   if (KEEPS_PAST.has(workloadName)) cluster.compactLimit = () => 0;
   const others: Client[] = [];
   const open = async (name: string, count: number, user?: Credentials): Promise<readonly Client[]> => {
-    // Users log in over quorate's own protocol and over etcd's, by turns.
+    // Users alternate between quorate's native protocol and etcd's.
     const at = user === undefined || others.length % 2 === 0 ? urls : urls.map(httpUrl);
     const opening = Array.from({ length: count }, (_, i) =>
       simulatedClient(world, `${name}${i}`, at, undefined, undefined, undefined, user),
@@ -340,12 +340,12 @@ function collectorOf(world: SimulatedWorld, cluster: SimulatedCluster): Collecto
       const range = { kind: "range", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l"), serializable: true } as const;
       try {
         const answer = source?.handle({ ...range, revision: at }, { timeoutMs: 2_000 }, SYSTEM_USER);
-        // If the member dies meanwhile, its answer never comes.
+        // If the member dies meanwhile, its response never comes.
         const late = new Promise<undefined>((resolve) => world.clock.after(2_500, () => resolve(undefined)));
         const response = await Promise.race([answer, late]);
         return response?.result.kind === "range" ? response.result.kvs.map(toKeyValue) : undefined;
       } catch {
-        return undefined; // The member is going down: the collector asks again.
+        return undefined; // The member is going down, so the collector retries.
       }
     },
   });

@@ -67,7 +67,7 @@ class Mismatch extends Story {
   }
 }
 
-test("if only its state hash differs, a member alerts, fails /readyz and gives up leadership, but runs on", async () => {
+test("a member whose state hash alone differs alerts, fails /readyz and gives up leadership, but keeps running", async () => {
   const errors: string[] = [];
   const log = { ...silent, error: (_: object, text: string) => void errors.push(text) };
   const story = await new Mismatch(2, { server: SLOW, log }).ready();

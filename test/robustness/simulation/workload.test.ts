@@ -1,4 +1,6 @@
-/** The workload and the checkers together, against a store of twenty lines: sound first, then with one bug at a time. */
+/**
+ * Tests the workload and the checkers together against a tiny store: first a correct one, then with one bug at a time.
+ */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -17,7 +19,7 @@ import { fromValue, toValue } from "../framework/workloads/values.ts";
 
 type Bug = "none" | "stale read" | "lost write" | "refused but applied" | "applied twice" | "wrong old state";
 
-/** Answers after a while, takes effect somewhere in between, and sometimes says nothing. */
+/** A store that responds after a delay, applies the request in between, and sometimes does not respond. */
 function store(clock: VirtualClock, bug: Bug): { call: Call; asked: HistoryRequest[] } {
   const random = prng(99);
   const asked: HistoryRequest[] = [];
@@ -140,7 +142,7 @@ async function play(bug: Bug, seed: number): Promise<{ history: History; workloa
 }
 
 describe("the key-value workload", () => {
-  test("writes an eighth of its values as 1 to 64 KiB, and notices each damage", () => {
+  test("writes an eighth of its values as 1 to 64 KiB, and detects any corruption", () => {
     const texts = Array.from({ length: 4_000 }, (_, i) => `v${i}`);
     const values = texts.map((text) => toValue(text));
     expect(values.map(fromValue)).toEqual(texts);
@@ -157,7 +159,7 @@ describe("the key-value workload", () => {
     }
   });
 
-  test("against a sound store that forgets to answer now and then, every checker is content", async () => {
+  test("passes every checker against a correct store that sometimes drops responses", async () => {
     for (const seed of [1, 2, 3]) {
       const { history, workload } = await play("none", seed);
       expect(workload.unexpected).toEqual([]);
@@ -170,14 +172,14 @@ describe("the key-value workload", () => {
   });
 
   test.each(["stale read", "lost write", "refused but applied", "applied twice"] as const)(
-    "a store with the bug %s is found out",
+    "detects a store with the bug %s",
     async (bug) => {
       const { history } = await play(bug, 1);
       expect(checkLinearizability(history.operations()).verdict).toBe("violation");
     },
   );
 
-  test("a serializable read that shows the state of another revision is found out, and by its own checker", async () => {
+  test("only the serializable checker detects a read that shows another revision's state", async () => {
     const { history } = await play("wrong old state", 1);
     expect(checkLinearizability(history.operations())).toEqual({ verdict: "ok" });
     expect(checkSerializable(history.records).verdict).toBe("violation");

@@ -1,4 +1,4 @@
-/** Joined permissions against a naive model that knows every key. */
+/** Checks merged permissions against a naive model that enumerates every key. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { mergePermissions } from "../../../src/auth/permissions.ts";
@@ -16,7 +16,7 @@ const given = (...ranges: Selected[]) =>
     ranges.map(([key, end]) => ({ type: "readwrite", key: bytes(key), rangeEnd: end && bytes(end) }) as Permission),
   );
 
-describe("joined permissions", () => {
+describe("merged permissions", () => {
   test.each<[string, Selected[], Selected, boolean]>([
     [
       "two ranges that touch",
@@ -78,7 +78,7 @@ describe("joined permissions", () => {
     expect(given(...granted).read.covers(bytes(key), end === undefined ? undefined : bytes(end))).toBe(isCovered);
   });
 
-  test("read and write are granted apart", () => {
+  test("read and write are granted separately", () => {
     const permitted = mergePermissions([
       { type: "read", key: bytes("r") },
       { type: "write", key: bytes("w") },
@@ -92,7 +92,7 @@ describe("joined permissions", () => {
     ]);
   });
 
-  // Keys of up to three letters out of three: so few that each can be looked at.
+  // Keys of up to three letters from an alphabet of three: few enough to enumerate.
   const LETTERS = ["\0", "a", "\xff"];
   const KEYS = LETTERS.flatMap((x) => [x, ...LETTERS.flatMap((y) => [x + y, ...LETTERS.map((z) => x + y + z)])]).sort();
   const key = fc.constantFrom(...KEYS.filter((one) => one.length < 3));
@@ -110,7 +110,7 @@ describe("joined permissions", () => {
           });
         const asked = KEYS.filter((one) => (span.single ? one === span.low : span.low <= one && one < span.high));
         fc.pre(asked.length > 0);
-        // Above all keys of the model there are others, which only an open end covers.
+        // There are keys above all keys of the model. Only an open-ended range covers them.
         const isEndCovered = span.single || span.high !== TOP || granted.some(([, high]) => high === "\0");
         expect(given(...granted).write.covers(bytes(from), end)).toBe(asked.every(has) && isEndCovered);
       }),

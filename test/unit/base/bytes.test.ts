@@ -63,7 +63,7 @@ describe(`bytes (seed ${seed})`, () => {
     expect(toHex(Uint8Array.of(0, 15, 16, 255))).toBe("000f10ff");
   });
 
-  test("a caller's bytes are copied, its text encoded", () => {
+  test("copies a caller's bytes and encodes its text", () => {
     const given = Uint8Array.of(1, 2);
     const taken = ownBytes(given);
     given[0] = 9;
@@ -71,7 +71,7 @@ describe(`bytes (seed ${seed})`, () => {
     expect(encodeUtf8("é")).toEqual(Uint8Array.of(0xc3, 0xa9));
   });
 
-  test("counters are unsigned, 64 bit, big endian, and refused above 2^53 - 1", () => {
+  test("counters are unsigned 64-bit big-endian, and rejected above 2^53 - 1", () => {
     const place = new Uint8Array(10);
     fc.assert(
       fc.property(fc.maxSafeNat(), (n) => {

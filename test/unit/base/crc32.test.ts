@@ -29,7 +29,7 @@ describe(`CRC-32 (seed ${seed})`, () => {
     expect([crc32(new Uint8Array(0)), crc32c(new Uint8Array(0))]).toEqual([0, 0]);
   });
 
-  test("equals zlib's and the definition's", () => {
+  test("matches zlib and the bitwise definition", () => {
     fc.assert(
       fc.property(bytes, fc.nat(12), (data, skipped) => {
         const some = data.subarray(Math.min(skipped, data.length));
@@ -40,7 +40,7 @@ describe(`CRC-32 (seed ${seed})`, () => {
     );
   });
 
-  test("chains", () => {
+  test("can be computed incrementally", () => {
     fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         const whole = Uint8Array.from([...a, ...b]);

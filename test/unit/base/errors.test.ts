@@ -4,7 +4,7 @@ import { deferred } from "../../../src/base/deferred.ts";
 import { ERRORS, type ErrorCode, StoreError } from "../../../src/base/errors.ts";
 
 describe("StoreError", () => {
-  test("takes text and status from the table, and is rejected unless told otherwise", () => {
+  test("takes message and status from the table, and defaults to the outcome rejected", () => {
     for (const code of Object.keys(ERRORS) as ErrorCode[]) {
       const error = new StoreError(code);
       expect(error).toBeInstanceOf(Error);
@@ -15,7 +15,7 @@ describe("StoreError", () => {
     }
   });
 
-  test("keeps what the place that raises it knows", () => {
+  test("keeps the options it was constructed with", () => {
     const cause = new Error("below");
     const error = new StoreError("COMPACTED", {
       outcome: "unknown",
@@ -34,7 +34,7 @@ describe("StoreError", () => {
     expect(Object.hasOwn(new StoreError("TIMEOUT", { cause }), "cause")).toBe(false);
   });
 
-  test("is told apart from other errors, and by its code", () => {
+  test("is() distinguishes it from other errors, and by code", () => {
     const error: unknown = new StoreError("TIMEOUT");
     expect(StoreError.is(error)).toBe(true);
     expect(StoreError.is(error, "TIMEOUT")).toBe(true);
@@ -44,8 +44,8 @@ describe("StoreError", () => {
     }
   });
 
-  // The wire names a failure by its place: a row that moves changes what old peers understand.
-  test("the table's order only ever grows", () => {
+  // On the wire an error is its position in the table. Moving a row changes what old peers decode.
+  test("the error table is append-only", () => {
     expect(Object.keys(ERRORS).slice(0, 6)).toEqual([
       ...["EMPTY_KEY", "KEY_NOT_FOUND", "VALUE_PROVIDED", "LEASE_PROVIDED", "TOO_MANY_OPS", "DUPLICATE_KEY"],
     ]);
@@ -59,7 +59,7 @@ describe("StoreError", () => {
 });
 
 describe("invariants", () => {
-  test("a broken one names its rule", () => {
+  test("a violation names its rule", () => {
     expect(() => fail("V2", "no")).toThrow(InvariantError);
     try {
       fail("V2", "no");
@@ -70,7 +70,7 @@ describe("invariants", () => {
 });
 
 describe("deferred", () => {
-  test("hands out the promise with its handles", async () => {
+  test("exposes the promise with resolve and reject", async () => {
     const kept = deferred<number>();
     kept.resolve(5);
     kept.reject(new Error("too late"));

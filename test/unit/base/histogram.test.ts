@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { Histogram } from "../../../src/base/histogram.ts";
 import { RecentHistogram } from "../../../src/server/metrics/windowed-histogram.ts";
 
-test("a bucket counts what is at its bound or below", () => {
+test("a bucket counts the values at or below its bound", () => {
   const histogram = new Histogram("t", "times", 1, 2);
   for (const seconds of [0.5, 1, 1.5, 2, 7]) histogram.observe(seconds);
   expect(histogram.text()).toBe(`# HELP t times
@@ -28,7 +28,7 @@ t_count{To="a1"} 1
 `);
 });
 
-test("what was lately is estimated from the durations since the last call", () => {
+test("recent quantiles are estimated from the durations since the last call", () => {
   const histogram = new RecentHistogram("t", "times", 1, 3);
   expect(histogram.recentQuantile(0.99)).toBe(0);
   for (let i = 0; i < 100; i++) histogram.observe(1.5);

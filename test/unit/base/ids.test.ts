@@ -19,7 +19,7 @@ describe("counters", () => {
     ["term", term],
     ["logIndex", logIndex],
     ["revision", revision],
-  ])("%s mints safe integers from 0 and nothing else", (_name, mint) => {
+  ])("%s accepts only non-negative safe integers", (_name, mint) => {
     for (const n of [0, 1, Number.MAX_SAFE_INTEGER]) expect(mint(n)).toBe(n);
     for (const n of [-1, 0.5, 2 ** 53, Number.NaN, Number.POSITIVE_INFINITY]) expect(() => mint(n)).toThrow(RangeError);
   });
@@ -29,7 +29,7 @@ describe("identifiers", () => {
   test.each([
     ["memberId", memberId],
     ["clusterId", clusterId],
-  ])("%s mints unsigned 64-bit numbers but 0, from numbers too", (_name, mint) => {
+  ])("%s accepts non-zero unsigned 64-bit values, also as numbers", (_name, mint) => {
     for (const id of [1n, 1n << 63n, U64_MAX]) expect(mint(id)).toBe(id);
     expect(mint(5)).toBe(5n);
     for (const id of [0, 0n, -1n, U64_MAX + 1n]) expect(() => mint(id)).toThrow(RangeError);
@@ -42,12 +42,12 @@ describe("identifiers", () => {
     for (const id of [1n << 63n, -(1n << 63n) - 1n]) expect(() => leaseId(id)).toThrow(RangeError);
   });
 
-  test("order is that of unsigned numbers", () => {
+  test("ids sort as unsigned numbers", () => {
     expect([U64_MAX, 3n, 1n << 63n, 1n].sort(compareIds)).toEqual([1n, 3n, 1n << 63n, U64_MAX]);
     expect(compareIds(4n, 4n)).toBe(0);
   });
 
-  test("text is etcdctl's: hexadecimal without padding, and back", () => {
+  test("ids are formatted and parsed as unpadded hexadecimal, like etcdctl", () => {
     for (const [id, text] of [
       [1n, "1"],
       [0x8e9e05c52164694dn, "8e9e05c52164694d"],

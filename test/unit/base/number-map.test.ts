@@ -18,7 +18,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 );
 
 describe("NumberMap", () => {
-  test("does what a Map does", () => {
+  test("behaves like a Map", () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 400 }), (steps) => {
         const map = new NumberMap<{ readonly n: number }>();
@@ -58,12 +58,12 @@ describe("NumberMap", () => {
     );
   });
 
-  test("a window that moves on for ever needs no more room", () => {
+  test("a sliding window of keys needs no extra space", () => {
     const map = new NumberMap<object>();
     const one = {};
     for (let n = 0; n < 100_000; n++) {
       map.set(2 ** 40 + n, one);
-      // Not `expect` for each number: that takes a hundred times as long as all else here.
+      // Calling `expect` for each number would take a hundred times as long as the rest of the test.
       if (n >= 100 && !map.delete(2 ** 40 + n - 100)) expect.fail(`number ${n - 100} is missing`);
     }
     expect(map.size).toBe(100);

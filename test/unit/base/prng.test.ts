@@ -7,7 +7,7 @@ const take = (seed: number, count: number): number[] => {
 };
 
 describe("prng", () => {
-  test("golden numbers: a seed means the same for ever", () => {
+  test("golden numbers: a seed always yields the same sequence", () => {
     expect(take(1, 4)).toEqual([792534090, 3215351813, 160231488, 1151041103]);
   });
 
@@ -29,7 +29,7 @@ describe("prng", () => {
     for (const count of tenths) expect(Math.abs(count - 2_000)).toBeLessThan(200);
   });
 
-  test("two sources do not disturb each other", () => {
+  test("two generators are independent", () => {
     const one = prng(5);
     const other = prng(6);
     const mixed = [one(), other(), one(), other(), one()];

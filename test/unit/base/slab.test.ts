@@ -6,7 +6,7 @@ import { testSeed } from "../../support/seed.ts";
 const seed = testSeed();
 
 describe("Slab", () => {
-  test(`what is cut is zero and nobody else's (seed ${seed})`, () => {
+  test(`allocations are zeroed and never overlap (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(fc.nat(300), fc.nat(9_000)), { maxLength: 400 }), (sizes) => {
         const slab = new Slab();
@@ -22,7 +22,7 @@ describe("Slab", () => {
     );
   });
 
-  test("small ones share memory, large ones stand alone", () => {
+  test("small allocations share a buffer, large ones get their own", () => {
     const slab = new Slab();
     const [a, b, large] = [slab.allocate(100), slab.allocate(100), slab.allocate(100_000)];
     expect(b.buffer).toBe(a.buffer);

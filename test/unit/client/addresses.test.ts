@@ -22,6 +22,6 @@ test("connect reads QUORATE_ENDPOINTS, and an empty one counts as unset", async 
   await using client = await connect();
   await client.put("a", "1");
   vi.stubEnv("QUORATE_ENDPOINTS", "");
-  // An empty endpoint would be refused here.
+  // An empty endpoint would be rejected here.
   await using _ = await connect();
 });

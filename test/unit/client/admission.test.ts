@@ -1,4 +1,4 @@
-/** A program that starts more calls at once than the cluster can answer. */
+/** Backpressure: an application starts more calls at once than the cluster can handle. */
 import { getEventListeners } from "node:events";
 import { describe, expect, test } from "vitest";
 import type { StoreError } from "../../../src/base/errors.ts";
@@ -37,7 +37,7 @@ function open(limits = LIMITS) {
 }
 
 describe("Admission", () => {
-  test("calls go on in their order, and what does not fit is refused at once", async () => {
+  test("admits calls in FIFO order, and rejects at once when the queue is full", async () => {
     const { world, admission, call, ends } = open();
     for (const name of ["1", "2", "3", "4", "5", "6"]) call(name);
     expect(ends).toEqual(["1", "2", "6 TOO_MANY_REQUESTS"]);
@@ -49,7 +49,7 @@ describe("Admission", () => {
     expect(ends.slice(3)).toEqual(["8 TOO_MANY_REQUESTS", "3", "4", "5", "7"]);
   });
 
-  test("bytes count too, and a call above the limit goes alone", async () => {
+  test("also limits bytes, and admits an oversized call alone", async () => {
     const { world, admission, call, ends } = open();
     call("large", 500);
     call("60", 60);
@@ -63,7 +63,7 @@ describe("Admission", () => {
     expect(ends.at(-1)).toBe("50");
   });
 
-  test("a call that gives up certainly did not happen, and makes room", async () => {
+  test("a call that gives up has the outcome rejected, and frees its capacity", async () => {
     const { world, admission, call, ends } = open();
     const aborter = new AbortController();
     call("1");
@@ -86,7 +86,7 @@ describe("Admission", () => {
     expect(ends.slice(5)).toEqual(["a", "b", "c"].map((name) => `${name} CANCELLED rejected`));
   });
 
-  test("time in which the program makes calls does not count", async () => {
+  test("time that the application spends issuing calls does not count towards the timeout", async () => {
     const { world, admission, call, ends, block } = open();
     for (const name of ["1", "2", "first"]) call(name);
     block(1_500);
@@ -99,7 +99,7 @@ describe("Admission", () => {
 });
 
 describe("a client", () => {
-  /** Answers one write after the other, `perMs` in each millisecond. */
+  /** Responds to writes one by one, `perMs` per millisecond. */
   async function slow(perMs: number) {
     const script = await Script.open(1);
     const waiting: (() => void)[] = [];
@@ -134,14 +134,14 @@ describe("a client", () => {
     return { script, burst, most: () => most };
   }
 
-  test("answers as many writes a second, however many are started at once", async () => {
+  test("keeps its write throughput however many writes start at once", async () => {
     const { burst, most } = await slow(20);
     const few = await burst(5_000);
     expect(few.acknowledged).toBe(5_000);
     const many = await burst(70_000);
     expect(many.acknowledged).toBeGreaterThan(60_000);
     expect(many.goodput / few.goodput).toBeGreaterThan(0.9);
-    // The others are told before the first answer comes.
+    // The other writes are rejected before the first response arrives.
     expect(new Set(many.ends.slice(0, 70_000 - many.acknowledged))).toEqual(new Set(["TOO_MANY_REQUESTS rejected"]));
     expect(most()).toBeLessThanOrEqual(2_048);
   });

@@ -36,7 +36,7 @@ const STATUS: StatusResult = {
 };
 
 describe("calls", () => {
-  /** What each call asks and what it makes of the answer. */
+  /** The request that each call sends, and how it converts the response. */
   const table: readonly (readonly [string, (client: Client) => Promise<unknown>, object, Result, object])[] = [
     [
       "get",
@@ -163,7 +163,7 @@ describe("calls", () => {
     expect(outcome).toEqual({ header: answered(result).header, ...expected });
   });
 
-  test("moveLeader asks each member once for the one that leads", async () => {
+  test("moveLeader tries each member once to find the leader", async () => {
     const script = await Script.open(3);
     script.member(1).rejects("NOT_LEADER");
     script.member(2).rejects("NOT_LEADER");
@@ -175,7 +175,7 @@ describe("calls", () => {
     expect(script.members.flatMap(({ calls }) => calls).length).toBe(6);
   });
 
-  test("the time that is left goes with each attempt", async () => {
+  test("each attempt carries the remaining timeout", async () => {
     const script = await Script.open(2, { timeoutMs: 3_000 });
     script.member(1).answer = async () => {
       await new Promise<void>((resolve) => script.world.clock.after(1_000, resolve));
@@ -187,7 +187,7 @@ describe("calls", () => {
     expect(script.member(2).calls.map(({ options }) => Math.round(options.timeoutMs))).toEqual([2_000, 50]);
   });
 
-  test.each([0, -1, Number.NaN])("a time-out of %d is refused by name", async (timeoutMs) => {
+  test.each([0, -1, Number.NaN])("a timeout of %d is rejected with INVALID_REQUEST", async (timeoutMs) => {
     const script = await Script.open(1);
     expect((await script.failure(script.client.get("a", { timeoutMs }))).error.code).toBe("INVALID_REQUEST");
   });
@@ -203,14 +203,14 @@ describe("open", () => {
     await expect(Script.open(1, options)).rejects.toMatchObject({ code: "BAD_CONFIG" });
   });
 
-  test("connects when first needed, and once for all who wait", async () => {
+  test("connects lazily, and once for all waiting calls", async () => {
     const script = await Script.open(2);
     expect(script.dialed).toEqual([]);
     await script.settle(Promise.all(Array.from({ length: 50 }, () => script.client.put("a", "1"))));
     expect(script.dialed).toEqual([1]);
   });
 
-  test("clients with the same list begin at different members", async () => {
+  test("clients with the same endpoints start at different members", async () => {
     const begun = new Set<string>();
     for (const chance of [0, 0.4, 0.99]) {
       const client = await Client.open({
@@ -229,13 +229,13 @@ describe("open", () => {
   });
 });
 
-describe("what is sent again", () => {
+describe("retries", () => {
   const passing: readonly ErrorCode[] = [
     ...(["NO_LEADER", "LEADER_CHANGED", "TIMEOUT", "DEADLINE_EXCEEDED", "UNAVAILABLE", "STOPPED"] as const),
     ...(["CONNECTION_LOST", "MEMBER_REMOVED", "DISK_FAILED", "DISK_FULL", "NOT_SUPPORTED_FOR_LEARNER"] as const),
   ];
 
-  test.each(passing)("a write that was rejected with %s goes to another member or again to this one", async (code) => {
+  test.each(passing)("a write rejected with %s is retried on this or another member", async (code) => {
     const script = await Script.open(2);
     let refusals = 0;
     const { answer } = script.member(1);
@@ -248,7 +248,7 @@ describe("what is sent again", () => {
   });
 
   test.each(passing.filter((code) => code !== "NOT_SUPPORTED_FOR_LEARNER"))(
-    "a write whose outcome is unknown after %s is never sent again",
+    "a write whose outcome is unknown after %s is never retried",
     async (code) => {
       const script = await Script.open(3);
       for (const member of script.members) member.rejects(code, { outcome: "unknown" });
@@ -258,7 +258,7 @@ describe("what is sent again", () => {
     },
   );
 
-  test.each(passing)("a read is sent again after %s, whatever its outcome", async (code) => {
+  test.each(passing)("a read is retried after %s, whatever its outcome", async (code) => {
     const script = await Script.open(2);
     let refusals = 0;
     script.member(1).answer = async (request) => {
@@ -279,7 +279,7 @@ describe("what is sent again", () => {
     ["a compaction", { kind: "compact", revision: 3 }, false],
     ["a list of members", { kind: "memberList" }, true],
     ["a new member", { kind: "memberAdd", peerUrls: ["ws://a:1"] }, false],
-  ])("%s counts as what it is", async (_, request, isRead) => {
+  ])("%s is classified correctly as a read or a write", async (_, request, isRead) => {
     const script = await Script.open(2);
     for (const member of script.members) member.rejects("CONNECTION_LOST", { outcome: "unknown" });
     const { error } = await script.failure(script.client.request(request, { timeoutMs: 1_000 }));
@@ -295,7 +295,7 @@ describe("what is sent again", () => {
     "UNHEALTHY",
     "NO_SPACE",
     "INTERNAL",
-  ])("nothing is after %s: no other member would answer otherwise", async (code) => {
+  ])("nothing is retried after %s, since every member would respond the same", async (code) => {
     const script = await Script.open(3);
     script.member(1).rejects(code);
     expect((await script.failure(script.client.put("a", "1"))).error.code).toBe(code);
@@ -303,7 +303,7 @@ describe("what is sent again", () => {
     expect(script.dialed).toEqual([1]);
   });
 
-  test("once one attempt was unknown the call cannot end rejected", async () => {
+  test("after one attempt with an unknown outcome, the call's outcome cannot be rejected", async () => {
     const script = await Script.open(2);
     script.member(1).rejects("STOPPED", { outcome: "rejected" });
     script.member(2).rejects("CONNECTION_LOST", { outcome: "unknown" });
@@ -312,20 +312,20 @@ describe("what is sent again", () => {
     expect(script.member(1).calls.length).toBe(1);
   });
 
-  test("attempts end with the call's time, in the last attempt's words", async () => {
+  test("retries stop at the timeout, with the last attempt's error", async () => {
     const script = await Script.open(2);
     for (const member of script.members) member.rejects("NO_LEADER");
     const { error, afterMs } = await script.failure(script.client.put("a", "1", { timeoutMs: 2_000 }));
     expect(error).toMatchObject({ code: "NO_LEADER", outcome: "rejected" });
     expect(afterMs).toBeGreaterThan(1_000);
     expect(afterMs).toBeLessThanOrEqual(2_000);
-    // Pauses grow: two seconds of them are not hundreds of attempts.
+    // The backoff grows, so two seconds do not mean hundreds of attempts.
     const attempts = script.members.flatMap(({ calls }) => calls).length;
     expect(attempts).toBeGreaterThan(6);
     expect(attempts).toBeLessThan(40);
   });
 
-  test("a leader is found again within moments of its election", async () => {
+  test("finds a new leader shortly after its election", async () => {
     const script = await Script.open(3);
     for (const member of script.members) member.rejects("NO_LEADER");
     const put = script.client.put("a", "1");
@@ -337,8 +337,8 @@ describe("what is sent again", () => {
   });
 });
 
-describe("fail-over", () => {
-  test("a member that dies is left at once, for one that lives", async () => {
+describe("failover", () => {
+  test("fails over at once from a dead member to a live one", async () => {
     const script = await Script.open(3);
     await script.settle(script.client.put("a", "1"));
     script.member(1).dies();
@@ -349,7 +349,7 @@ describe("fail-over", () => {
     expect(script.world.clock.now() - begun).toBeLessThan(1);
   });
 
-  test("calls under way when it dies go on elsewhere if they may", async () => {
+  test("calls in flight on a dying member are retried elsewhere if that is safe", async () => {
     const script = await Script.open(2);
     const lost: ((error: StoreError) => void)[] = [];
     script.member(1).answer = () => new Promise((_, reject) => lost.push(reject));
@@ -363,7 +363,7 @@ describe("fail-over", () => {
     expect((await script.settle(read)).header.memberId).toBe(2n);
   });
 
-  test("a member that is silent is not waited for alone", async () => {
+  test("dials another member while the first is silent", async () => {
     const script = await Script.open(3);
     script.member(1).dialed = () => new Promise(() => {});
     const begun = script.world.clock.now();
@@ -372,7 +372,7 @@ describe("fail-over", () => {
     expect(script.world.clock.now() - begun).toBeLessThan(300);
   });
 
-  test("what failed lately is asked last", async () => {
+  test("tries recently failed endpoints last", async () => {
     const script = await Script.open(3);
     script.member(1).refuses();
     await script.settle(script.client.put("a", "1"));
@@ -382,11 +382,11 @@ describe("fail-over", () => {
     script.member(3).dies();
     script.member(1).dialed = async () => {};
     await script.settle(script.client.put("a", "1"));
-    // Neither of the dead is tried before the third; of those that failed, the longest ago first.
+    // The third member is tried before either dead one. Among failed members, the oldest failure goes first.
     expect(script.dialed).toEqual([1, 2, 3, 1]);
   });
 
-  test("a member without a leader is left, its connection kept for later", async () => {
+  test("leaves a member without a leader, but keeps its connection for later", async () => {
     const script = await Script.open(2);
     await script.settle(script.client.put("a", "1"));
     script.member(1).rejects("TIMEOUT", { outcome: "unknown" });
@@ -400,7 +400,7 @@ describe("fail-over", () => {
     expect(script.member(1).calls.length).toBe(3);
   });
 
-  test("nobody answers: UNAVAILABLE, rejected, after the call's time", async () => {
+  test("fails with UNAVAILABLE, rejected, at the timeout if no member responds", async () => {
     const script = await Script.open(2);
     for (const member of script.members) member.refuses();
     const { error, afterMs } = await script.failure(script.client.put("a", "1", { timeoutMs: 700 }));
@@ -410,7 +410,7 @@ describe("fail-over", () => {
     expect(script.dialed.length).toBeGreaterThan(4);
   });
 
-  test("one that comes back in that time is found, though the first registration had less time", async () => {
+  test("finds a member that returns within the timeout, although the first registration timed out", async () => {
     const script = await Script.open(1);
     script.member(1).refuses();
     const put = script.client.put("a", "1", { timeoutMs: 20_000 });
@@ -420,7 +420,7 @@ describe("fail-over", () => {
   });
 
   test.each<ErrorCode>(["TOO_MANY_REQUESTS", "TIMEOUT", "NO_LEADER", "LEADER_CHANGED", "STOPPED"])(
-    "a login that fails with %s is tried again for as long as the call may take",
+    "authentication that fails with %s is retried until the call's timeout",
     async (code) => {
       const script = await Script.open(1);
       const { dialed } = script.member(1);
@@ -440,7 +440,7 @@ describe("fail-over", () => {
     },
   );
 
-  test("many calls that wait for a login do not ask a busy member more often than one call does", async () => {
+  test("many calls waiting for authentication dial a busy member no more often than one call", async () => {
     const script = await Script.open(1);
     script.member(1).dialed = () => Promise.reject(new StoreError("TOO_MANY_REQUESTS"));
     const calls: Promise<unknown>[] = [];
@@ -452,7 +452,7 @@ describe("fail-over", () => {
     expect(script.dialed.length).toBeLessThan(50);
   });
 
-  test("one member's answer to a wrong password is enough, also if another member is silent", async () => {
+  test("one member's rejection of a wrong password is final, even if another is silent", async () => {
     const script = await Script.open(3);
     const message = "etcdserver: authentication failed, invalid user ID or password";
     script.member(1).dialed = () => new Promise(() => {});
@@ -463,7 +463,7 @@ describe("fail-over", () => {
     expect(script.dialed).toEqual([1, 2]);
   });
 
-  test("the call's own time ends the wait too: rejected, nothing was handed over", async () => {
+  test("the call's timeout also ends the wait for a connection, with the outcome rejected", async () => {
     const script = await Script.open(1);
     script.member(1).dialed = () => new Promise(() => {});
     const { error, afterMs } = await script.failure(script.client.put("a", "1", { timeoutMs: 300 }));
@@ -472,7 +472,7 @@ describe("fail-over", () => {
   });
 
   test.each<ErrorCode>(["PROTOCOL_VERSION", "BAD_CONFIG", "FORBIDDEN_ORIGIN"])(
-    "%s is told at once: waiting would not help",
+    "%s is reported at once, since retrying would not help",
     async (code) => {
       const script = await Script.open(2);
       for (const member of script.members) member.dialed = () => Promise.reject(new StoreError(code));
@@ -483,7 +483,7 @@ describe("fail-over", () => {
     },
   );
 
-  test("a learner's refusal is not the end while a voter is away for a moment", async () => {
+  test("a learner's rejection is not final while a voter is briefly unavailable", async () => {
     for (const exactlyOnce of [false, true]) {
       const script = await Script.open(2, { exactlyOnce });
       script.member(2).rejects("NOT_SUPPORTED_FOR_LEARNER");
@@ -504,7 +504,7 @@ describe("fail-over", () => {
     expect(afterMs).toBeLessThan(100);
   });
 
-  test("an endpoint of another cluster is refused, and the others serve", async () => {
+  test("rejects an endpoint of another cluster, and uses the others", async () => {
     const script = await Script.open(2);
     await script.settle(script.client.put("a", "1"));
     script.member(2).cluster = clusterId(0xbadn);
@@ -520,14 +520,14 @@ describe("fail-over", () => {
   });
 });
 
-test("a client that first reaches a member of the old cluster, which was restored, finds the new one", async () => {
+test("a client that first reaches a member of the pre-restore cluster finds the restored one", async () => {
   const script = await Script.open(3);
   const [old, ...restored] = script.members;
   old!.cluster = clusterId(0xbadn);
   old!.rejects("TIMEOUT");
   for (let i = 0; i < 2; i++) await script.settle(script.client.put("a", "1"));
   expect(old!.calls.length).toBe(1);
-  // From the first answer on, the client stays with its cluster.
+  // After the first response, the client is pinned to its cluster.
   for (const member of restored) member.dies();
   const { error } = await script.failure(script.client.put("a", "1"));
   expect(error.message).toContain("cluster ID mismatch");
@@ -535,7 +535,7 @@ test("a client that first reaches a member of the old cluster, which was restore
 });
 
 describe("status and hashKv", () => {
-  test("ask the endpoint named and no other, and leave the rest alone", async () => {
+  test("query only the named endpoint, without affecting other calls", async () => {
     const script = await Script.open(2);
     for (const member of script.members) {
       member.answer = async (request) =>
@@ -562,7 +562,7 @@ describe("status and hashKv", () => {
     expect((await script.failure(script.client.status("elsewhere"))).error.code).toBe("BAD_CONFIG");
   });
 
-  test("may name so many addresses that old connections make room, which is no loss to report", async () => {
+  test("evict old connections when many addresses are named, without reporting a connection loss", async () => {
     const events: string[] = [];
     const listener = { notify: ({ kind }: ClientEvent) => void events.push(kind) };
     const script = await Script.open(70, { endpoints: ["m1"], listener });
@@ -573,7 +573,7 @@ describe("status and hashKv", () => {
   });
 });
 
-test("an address of another cluster that was asked first says nothing of the endpoints", async () => {
+test("querying an address of another cluster first does not affect the endpoints", async () => {
   const script = await Script.open(2, { endpoints: ["m1"] });
   script.member(2).cluster = clusterId(0xbadn);
   script.member(2).answer = async () => answered(STATUS, 2);
@@ -582,7 +582,7 @@ test("an address of another cluster that was asked first says nothing of the end
 });
 
 describe("AbortSignal", () => {
-  test("ends a wait for a connection: rejected, with the reason", async () => {
+  test("cancels a wait for a connection, with the outcome rejected and the reason", async () => {
     const script = await Script.open(1);
     script.member(1).dialed = () => new Promise(() => {});
     const aborter = new AbortController();
@@ -594,7 +594,7 @@ describe("AbortSignal", () => {
     expect(getEventListeners(aborter.signal, "abort")).toEqual([]);
   });
 
-  test("ends a pause between attempts", async () => {
+  test("cancels the backoff between attempts", async () => {
     const script = await Script.open(1);
     script.member(1).rejects("NO_LEADER");
     const aborter = new AbortController();
@@ -605,7 +605,7 @@ describe("AbortSignal", () => {
     expect(getEventListeners(aborter.signal, "abort")).toEqual([]);
   });
 
-  test("goes with the call to the channel, and leaves no listener behind", async () => {
+  test("is passed to the channel, and leaks no listener", async () => {
     const script = await Script.open(1);
     const { signal } = new AbortController();
     await script.settle(script.client.put("a", "1", { signal }));
@@ -613,7 +613,7 @@ describe("AbortSignal", () => {
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
-  test("aborted before: nothing is dialled", async () => {
+  test("dials nothing if already aborted", async () => {
     const script = await Script.open(1);
     const { error } = await script.failure(script.client.get("a", { signal: AbortSignal.abort("why") }));
     expect(error).toMatchObject({ code: "CANCELLED", outcome: "rejected", cause: "why" });
@@ -622,7 +622,7 @@ describe("AbortSignal", () => {
 });
 
 describe("close", () => {
-  test("ends connections and waits; later calls are rejected by name; again does nothing", async () => {
+  test("closes connections, fails waiting and later calls, and is idempotent", async () => {
     const script = await Script.open(1);
     await script.settle(script.client.put("a", "1"));
     script.member(1).rejects("NO_LEADER");
@@ -647,7 +647,7 @@ describe("close", () => {
     }
   });
 
-  test("a connection that comes about afterwards is closed", async () => {
+  test("closes a connection that is established afterwards", async () => {
     const script = await Script.open(1);
     let connect!: () => void;
     script.member(1).dialed = () =>
@@ -680,10 +680,10 @@ test("calls that wait for a connection are bounded, in number and in bytes", asy
     script.client.put("a", value, { timeoutMs: 100 }).catch((error: StoreError) => error.code),
   );
   const codes = await script.settle(Promise.all(calls));
-  // 24 MiB are under way, as far as the client knows, and 64 MiB wait for these.
+  // The client counts 24 MiB as in flight, and 64 MiB are queued behind them.
   expect(codes.filter((code) => code === "TOO_MANY_REQUESTS").length).toBe(14);
   expect(codes.filter((code) => code === "DEADLINE_EXCEEDED").length).toBe(86);
-  // And the room comes back.
+  // The capacity is released afterwards.
   script.member(1).dialed = async () => {};
   expect((await script.failure(script.client.put("a", value, { timeoutMs: 100 }))).error.code).toBe(
     "DEADLINE_EXCEEDED",
@@ -708,7 +708,7 @@ describe("inProcess", () => {
     expect((await script.settle(client.status("whatever"))).version).toBe("1");
   });
 
-  test("hangs nothing on the member's end: clients come and go by the thousand", async () => {
+  test("does not subscribe to the member's stop, since thousands of clients come and go", async () => {
     const script = await Script.open(1);
     const { clock } = script.world;
     let asked = 0;
@@ -720,7 +720,7 @@ describe("inProcess", () => {
     expect(asked).toBe(0);
   });
 
-  test("a member that stops is told at once: there is nobody else to turn to", async () => {
+  test("reports a stopped member at once, since there is no other to fail over to", async () => {
     const { script, member, client } = await open();
     member.rejects("STOPPED");
     const { error, afterMs } = await script.failure(client.get("a"));
@@ -728,7 +728,7 @@ describe("inProcess", () => {
     expect(afterMs).toBe(0);
   });
 
-  test("what passes is waited for", async () => {
+  test("retries transient errors", async () => {
     const { script, member, client } = await open();
     member.rejects("LEADER_CHANGED");
     const put = client.put("a", "1");
@@ -737,7 +737,7 @@ describe("inProcess", () => {
     await script.settle(put);
   });
 
-  test("a call that the member does not end is ended: writes unknown, reads rejected", async () => {
+  test("times out a call that the member never completes: writes unknown, reads rejected", async () => {
     const { script, member, client } = await open();
     member.answer = () => new Promise(() => {});
     const [write, read] = await script.settle(
@@ -752,7 +752,7 @@ describe("inProcess", () => {
     expect(write.afterMs).toBeLessThan(600);
   });
 
-  test("signals and close end calls", async () => {
+  test("signals and close cancel calls", async () => {
     const { script, member, client } = await open();
     member.answer = () => new Promise(() => {});
     const aborter = new AbortController();

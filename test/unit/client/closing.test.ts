@@ -1,4 +1,4 @@
-/** What goes on for long ends with its client, whatever it waits for just then. */
+/** Closing a client stops its long-running operations, whatever they are waiting for. */
 import { once } from "node:events";
 import { createServer, type Socket } from "node:net";
 import { expect, test } from "vitest";
@@ -7,7 +7,7 @@ import { connect, observeElection } from "../../../src/index.ts";
 import { listen } from "../../support/listen.ts";
 import { Member, Script } from "./scripted.ts";
 
-test("an observer of an election whose members are all away hears that its client is closed", async () => {
+test("an election observer learns that its client closed while all members are down", async () => {
   const script = await Script.open(2);
   for (const member of script.members) member.refuses();
   const told = script.failure(observeElection(script.client, "e").next());
@@ -17,7 +17,7 @@ test("an observer of an election whose members are all away hears that its clien
   expect(afterMs).toBeLessThan(6_000);
 });
 
-test("a search for another member behind the same address leaves no timer", async () => {
+test("redialing for another member behind the same address leaves no timer", async () => {
   const learner = new Member(1);
   learner.rejects("NOT_SUPPORTED_FOR_LEARNER");
   let dials = 0;
@@ -39,7 +39,7 @@ test("a search for another member behind the same address leaves no timer", asyn
   expect(script.world.clock.nextTime()).toBe(undefined);
 });
 
-test("an observer whose signal aborts at any moment of its beginning hears of that", async () => {
+test("an observer notices an abort at any point of its startup", async () => {
   for (let turns = 0; turns < 30; turns++) {
     const script = await Script.open(1);
     const abort = new AbortController();
@@ -55,7 +55,7 @@ test("an observer whose signal aborts at any moment of its beginning hears of th
   }
 });
 
-test("a connection that is still being made is given up", async () => {
+test("aborts a connection attempt in progress", async () => {
   const server = createServer();
   const port = await listen(server);
   const client = await connect({ endpoints: [`127.0.0.1:${port}`], dialTimeoutMs: 60_000, timeoutMs: 60_000 });

@@ -1,4 +1,4 @@
-/** A channel to an etcd, where that says what no etcd says today, or nothing more. */
+/** The channel to etcd, against a server that sends malformed responses or goes silent. */
 import { createServer } from "node:http2";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -22,7 +22,7 @@ const TORN = [10, 100, 1];
 
 const message = (body: readonly number[], flags = 0): Uint8Array => Uint8Array.of(flags, 0, 0, 0, body.length, ...body);
 
-/** A channel to a server that says who it is, and answers everything else with `answer`. */
+/** A channel to a server that reports its status, and responds to everything else with `answer`. */
 async function channelTo(answer: Uint8Array, credentials?: { name: string; password: string }): Promise<ClientChannel> {
   const server = createServer();
   server.on("stream", (stream, headers) => {
@@ -42,8 +42,8 @@ const UNREADABLE = { code: "INTERNAL", message: expect.stringContaining("cannot 
 describe.each([
   ["torn", message(TORN)],
   ["compressed", message(STATUS, 1)],
-])("an answer that is %s", (_, answer) => {
-  test("ends the call by name, and says whether the write was done", async () => {
+])("a response that is %s", (_, answer) => {
+  test("fails the call with a specific error, and reports the write's outcome", async () => {
     const channel = await channelTo(answer);
     const read = channel.call({ kind: "range", key }, { timeoutMs: 20_000 });
     await expect(read).rejects.toMatchObject({ ...UNREADABLE, outcome: "rejected" });
@@ -51,7 +51,7 @@ describe.each([
     await expect(write).rejects.toMatchObject({ ...UNREADABLE, outcome: "applied" });
   });
 
-  test("ends the watch by name", async () => {
+  test("fails the watch with a specific error", async () => {
     const channel = await channelTo(answer);
     const ended = new Promise((resolve) => {
       channel.watch({ receive() {}, ended: resolve }).request({ kind: "create", key });
@@ -59,12 +59,12 @@ describe.each([
     expect(await ended).toMatchObject(UNREADABLE);
   });
 
-  test("ends the login by name", async () => {
+  test("fails authentication with a specific error", async () => {
     await expect(channelTo(answer, { name: "a", password: "b" })).rejects.toMatchObject(UNREADABLE);
   });
 });
 
-test("a page that is much larger than the caller wants is refused before it has come, unless it has only one key", async () => {
+test("rejects a page far above the requested size before it arrives, unless it has only one key", async () => {
   const channel = await channelTo(Uint8Array.of(0, 1, 16, 0, 0));
   const ask = (limit: number) =>
     channel.call({ kind: "range", key, rangeEnd: Uint8Array.of(0), limit, pageBytes: 1 << 20 }, { timeoutMs: 20_000 });
@@ -72,13 +72,13 @@ test("a page that is much larger than the caller wants is refused before it has 
   await expect(ask(1)).rejects.toMatchObject({ code: "CONNECTION_LOST" });
 });
 
-/** A connection over which an etcd answers only who it is and who leads, as long as it answers at all. */
+/** A connection to an etcd that reports only its identity and the leader, as long as it responds at all. */
 class Quiet implements HttpClient {
   readonly remote = "etcd";
   readonly world = new SimulatedWorld({ seed: 1 });
   onClose: HttpClient["onClose"] = () => {};
   status: readonly number[] | undefined = STATUS;
-  /** How long it checks a password. */
+  /** How long a password check takes. */
   loginMs = 0;
   isDead = false;
   refusesTokens = false;
@@ -141,7 +141,7 @@ test("a closed client does not wait for a token, and leaves no timer", async () 
   expect(clock.nextTime()).toBeUndefined();
 });
 
-test("a closed client leaves no timer that keeps its program alive, also if it was closed during a login", async () => {
+test("a closed client leaves no timer that keeps the process alive, even if closed during authentication", async () => {
   const etcd = new Quiet();
   const { clock } = etcd.world;
   const credentials = { name: "ann", password: "ann" };
@@ -157,7 +157,7 @@ test("a closed client leaves no timer that keeps its program alive, also if it w
   expect(clock.nextTime()).toBeUndefined();
 });
 
-test("a login may take longer than the dial timeout while etcd answers pings", async () => {
+test("authentication may exceed the dial timeout while etcd responds to pings", async () => {
   const etcd = new Quiet();
   etcd.loginMs = 20_000;
   const user = { name: "ann", password: "ann" };
@@ -168,7 +168,7 @@ test("a login may take longer than the dial timeout while etcd answers pings", a
   expect(etcd.world.clock.now() - begunAt).toBeLessThan(5_000);
 });
 
-test("a call whose caller gives up does not wait for a new login", async () => {
+test("a cancelled call does not wait for reauthentication", async () => {
   const etcd = new Quiet();
   const channel = await etcd.open({ name: "ann", password: "ann" });
   etcd.refusesTokens = true;
@@ -184,7 +184,7 @@ test("a call whose caller gives up does not wait for a new login", async () => {
   channel.close();
 });
 
-test("a watch ends with its connection's last call, because nobody would notice any more that the member is gone", async () => {
+test("a watch closes with its connection's last call, since a dead member would go unnoticed afterwards", async () => {
   const etcd = new Quiet();
   const channel = await etcd.open();
   const ended = new Promise((resolve) => {
@@ -195,7 +195,7 @@ test("a watch ends with its connection's last call, because nobody would notice 
   expect(await etcd.world.settle(ended)).toMatchObject({ code: "CONNECTION_LOST" });
 });
 
-test("who leads is asked until the member knows, also where it did not answer for a while", async () => {
+test("polls for the leader until the member knows one, even across a silent period", async () => {
   const etcd = new Quiet();
   etcd.status = LEADERLESS;
   const channel = await etcd.open();

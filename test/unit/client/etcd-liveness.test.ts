@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { Liveness } from "../../../src/client/etcd/liveness.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 
-/** A silent member. `answers` says whether it answers pings. */
+/** A silent member. `answers` says whether it responds to pings. */
 function watched(awaits: "responses" | "events" | "nothing", answers: boolean) {
   const world = new SimulatedWorld({ seed: 1 });
   const { clock } = world;
@@ -25,14 +25,14 @@ function watched(awaits: "responses" | "events" | "nothing", answers: boolean) {
   return { world, liveness, pings, lostAfter: () => (lostAt === undefined ? undefined : lostAt - begun) };
 }
 
-test("a member that owes an answer and is silent is left within five seconds", async () => {
+test("a silent member with a pending response is considered lost within five seconds", async () => {
   const { world, lostAfter } = watched("responses", false);
   await world.runFor(20_000);
   expect(lostAfter()).toBeGreaterThan(3_000);
   expect(lostAfter()).toBeLessThan(5_000);
 });
 
-test("one that answers pings stays, and is never pinged more often than etcd allows", async () => {
+test("a member that responds to pings is kept, and never pinged more often than etcd allows", async () => {
   const { world, liveness, pings, lostAfter } = watched("responses", true);
   await world.runFor(60_000);
   liveness.stop();
@@ -41,7 +41,7 @@ test("one that answers pings stays, and is never pinged more often than etcd all
   for (let i = 1; i < pings.length; i++) expect(pings[i]! - pings[i - 1]!).toBeGreaterThan(5_000);
 });
 
-test("where only watches are open a silence is asked about after ten seconds, and where nothing is, never", async () => {
+test("pings after ten seconds of silence if only watches are open, and never if nothing is open", async () => {
   const news = watched("events", false);
   await news.world.runFor(20_000);
   expect(news.lostAfter()).toBeGreaterThan(10_000);
@@ -51,7 +51,7 @@ test("where only watches are open a silence is asked about after ten seconds, an
   expect([nothing.pings, nothing.lostAfter()]).toEqual([[], undefined]);
 });
 
-test("new leaders, one after the other, cause no more pings than etcd allows", async () => {
+test("successive leader changes cause no more pings than etcd allows", async () => {
   const { world, liveness, pings, lostAfter } = watched("responses", true);
   for (let i = 0; i < 20; i++) {
     liveness.suspect();
@@ -63,7 +63,7 @@ test("new leaders, one after the other, cause no more pings than etcd allows", a
   for (let i = 1; i < pings.length; i++) expect(pings[i]! - pings[i - 1]!).toBeGreaterThan(5_000);
 });
 
-test("after a long silence a request waits for the answer to a ping, or until the member counts as lost", async () => {
+test("after a long silence a request waits for a ping response, or until the member is considered lost", async () => {
   for (const answers of [true, false]) {
     const { world, liveness, pings, lostAfter } = watched("nothing", answers);
     expect(liveness.probeIfIdle()).toBeUndefined();
@@ -80,7 +80,7 @@ test("after a long silence a request waits for the answer to a ping, or until th
   }
 });
 
-test("a request that waits for the answer to a ping goes on when the connection ends, and learns that", async () => {
+test("a request waiting for a ping response is released when the connection closes", async () => {
   const { world, liveness } = watched("nothing", false);
   await world.runFor(60_000);
   let isOver = false;

@@ -1,4 +1,4 @@
-/** The short calls for what most programs do with keys. */
+/** The convenience methods for common operations on keys. */
 import * as v from "valibot";
 import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -7,7 +7,7 @@ import { Session } from "../../../src/concurrency/session.ts";
 import { Server } from "../../../src/server/server.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
-test("getText and getJson read one value, and say by name what is wrong with it", async () => {
+test("getText and getJson read one value, and report an invalid one with a specific error", async () => {
   const { client } = await member();
   const User = v.object({ name: v.string() });
   expect([await client.getText("u"), await client.getJson("u", User)]).toEqual([undefined, undefined]);
@@ -39,7 +39,7 @@ describe("list", () => {
     await Promise.all(["a", "b", "a0"].map((key) => client.put(key, "")));
     const seen: string[] = [];
     for await (const kv of client.list("a/")) {
-      // What is written meanwhile does not show, and the caller may do with the bytes as it likes.
+      // Concurrent writes are not visible, and the caller may modify the returned bytes.
       if (seen.length === 0) await client.delete("a/0999");
       seen.push(kv.keyText());
       kv.key.fill(0);
@@ -51,7 +51,7 @@ describe("list", () => {
     expect(names).toEqual(keys.slice(0, -1).map((key) => key.slice(2)));
   });
 
-  test.each([0, -1])("stays at one revision too if it is told to read at %i, which means now", async (revision) => {
+  test.each([0, -1])("also stays at one revision when given revision %i, which means the latest", async (revision) => {
     const { client } = await member();
     const keys = await fill(client, 300);
     const seen: string[] = [];
@@ -62,7 +62,7 @@ describe("list", () => {
     expect(seen).toEqual(keys);
   });
 
-  test("reads long values in small pages", async () => {
+  test("reads large values in small pages", async () => {
     const { client, asked } = await member();
     const put = (_: unknown, i: number) => client.put(`a/${1_000 + i}`, "x".repeat(30_000), { timeoutMs: 60_000 });
     await Promise.all(Array.from({ length: 300 }, put));
@@ -73,7 +73,7 @@ describe("list", () => {
     expect(limits).toEqual([10, ...Array.from({ length: 9 }, () => 34)]);
   });
 
-  test("ends at once when its signal aborts", async () => {
+  test("stops at once when its signal aborts", async () => {
     const { client } = await member();
     await fill(client, 3);
     const abort = new AbortController();
@@ -88,7 +88,7 @@ describe("list", () => {
     expect(seen).toEqual(["a/0000"]);
   });
 
-  test("ends with COMPACTED rather than mix two revisions", async () => {
+  test("fails with COMPACTED rather than mix two revisions", async () => {
     const { client } = await member();
     await fill(client, 300);
     const reading = (async () => {
@@ -121,7 +121,7 @@ describe("a put with a ttl", () => {
     expect([await read(), await leases()]).toEqual([undefined, 0]);
   });
 
-  test("expires and leaves no lease behind through changes of leaders, whoever puts", async () => {
+  test("expires and leaks no lease across leader changes, with several writers", async () => {
     const stage = await Stage.open(512);
     const clients = await Promise.all(Array.from({ length: 3 }, async () => (await stage.client()).client));
     let isOver = false;
@@ -149,7 +149,7 @@ describe("a put with a ttl", () => {
     expect((await stage.settle(clients[0]!.lease.list())).leases).toEqual([]);
   });
 
-  test("goes well with thousands of others at once: the first end before the last begin", async () => {
+  test("scales to thousands of concurrent puts: the first finish before the last start", async () => {
     const { client, asked } = await member();
     const put = (_: unknown, i: number) => client.put(`a/${i}`, "", { ttl: 100, timeoutMs: 60_000 });
     await Promise.all(Array.from({ length: 1_500 }, put));
@@ -216,7 +216,7 @@ describe("a put with a ttl", () => {
     expect(await node.client().getText("cart")).toBe("x");
   });
 
-  test("lets other leases live, and gives the result of a put", async () => {
+  test("does not revoke other leases, and returns a put response", async () => {
     const { client } = await member();
     await using session = await Session.open(client);
     await client.put("a", "1", { lease: session.lease });

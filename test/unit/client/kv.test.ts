@@ -54,11 +54,11 @@ describe("selection", () => {
     expect(thrown(() => selection("a", options))).toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
   });
 
-  test.each([[undefined], [null], [7], [["a"]]])("a key that is %j is refused by name", (key) => {
+  test.each([[undefined], [null], [7], [["a"]]])("the key %j is rejected with INVALID_REQUEST", (key) => {
     expect(thrown(() => selection(key as never, {}))).toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
   });
 
-  test("prefixEnd leaves its argument alone", () => {
+  test("prefixEnd does not modify its argument", () => {
     const prefix = bytes(1, 2, 0xff);
     expect(prefixEnd(prefix)).toEqual(bytes(1, 3));
     expect(prefix).toEqual(bytes(1, 2, 0xff));
@@ -137,7 +137,7 @@ describe("requests", () => {
     ["bytes", () => Uint8Array.of(1, 2)],
     ["a Buffer", () => Buffer.from([1, 2])],
     ["a view of a larger buffer", () => new Uint8Array([0, 1, 2, 3]).subarray(1, 3)],
-  ])("%s given by the caller are copied: what becomes of them is its own affair", (_, make) => {
+  ])("%s from the caller are copied, so later changes have no effect", (_, make) => {
     const key = make();
     const value = make();
     const request = putRequest(key, value, {});

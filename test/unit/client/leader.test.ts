@@ -1,4 +1,4 @@
-/** Which calls go to the leader itself, and what a client believes of whom its members follow. */
+/** Leader routing: which calls go directly to the leader, and how the client tracks who leads. */
 import { describe, expect, test } from "vitest";
 import { leaseId, revision } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
@@ -7,7 +7,7 @@ import { answered, type Member, plainAnswer, Script } from "./scripted.ts";
 
 const LEASE = leaseId(7n);
 
-/** What each member was asked since this was last looked at, by the kinds of its calls. */
+/** The kinds of the calls that each member has received since the last check. */
 function asked({ members }: Script): string[] {
   return members.map(({ calls }) =>
     calls
@@ -23,7 +23,7 @@ async function following(leader: number | undefined, term = 5): Promise<Script> 
   return script;
 }
 
-/** One call to whom it may concern, and one that finds the leader reached. */
+/** Makes one call to any member, and a second that finds the leader connected. */
 async function warm(script: Script): Promise<void> {
   await script.settle(script.client.put("a", "1"));
   await script.settle(script.client.put("a", "2"));
@@ -38,7 +38,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["put", "", ""]);
   });
 
-  test("then the client is at the leader, with all that it asks: it sees what it wrote", async () => {
+  test("later calls all go to the leader, so the client reads its own writes", async () => {
     const script = await following(3);
     await warm(script);
     const { client } = script;
@@ -48,7 +48,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["", "", "put range range"]);
   });
 
-  test("keep-alives and grants lead there; lists and serializable reads do not", async () => {
+  test("keep-alives and grants switch to the leader; lists and serializable reads do not", async () => {
     const script = await following(2);
     for (const member of script.members) member.answer = (request) => Promise.resolve(anyAnswer(request, member));
     const { client } = script;
@@ -74,27 +74,27 @@ describe("preferLeader", () => {
     expect(script.dialed).toEqual([1]);
   });
 
-  test("a leader beyond the endpoints is left to the members", async () => {
+  test("relies on forwarding if the leader is not among the endpoints", async () => {
     const script = await following(9);
     await warm(script);
     await script.settle(script.client.put("a", "3"));
     expect(asked(script)).toEqual(["put", "", ""]);
-    // Each was asked once who it is.
+    // Each member was dialed once to learn its id.
     expect([...script.dialed].sort()).toEqual([1, 2, 3]);
   });
 
-  test("the next leader is turned to as soon as one member tells", async () => {
+  test("switches to a new leader as soon as one member reports it", async () => {
     const script = await following(3);
     await warm(script);
     script.member(1).follows(2, 6);
     await script.settle(script.client.put("a", "3"));
     await script.settle(script.client.put("a", "4"));
     expect(asked(script)).toEqual(["", "put put", ""]);
-    // It may hang, with calls that wait for it.
+    // The old leader may hang with calls pending.
     expect(script.members.map(({ suspected }) => suspected)).toEqual([0, 0, 1]);
   });
 
-  test("what an older term says is no news, nor is a member that lost sight of the leader", async () => {
+  test("ignores reports from an older term, and from a member that lost its leader", async () => {
     const script = await following(3);
     await warm(script);
     script.member(1).follows(1, 4);
@@ -103,7 +103,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["", "", "put"]);
   });
 
-  test("two members that name each other in different terms do not play with the client", async () => {
+  test("does not flap between two members that name each other in different terms", async () => {
     const script = await Script.open(3);
     script.member(1).follows(2, 5);
     script.member(2).follows(1, 6);
@@ -113,7 +113,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["put put put put put", "", ""]);
   });
 
-  test("a leader that leads no more says so, and is not turned to again", async () => {
+  test("does not return to a leader that reported stepping down", async () => {
     const script = await following(3);
     await warm(script);
     script.member(3).rejects("NO_LEADER");
@@ -124,7 +124,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["range put", "", "range"]);
   });
 
-  test("when the leader dies its calls go to the member at hand at once, and to the new leader when there is one", async () => {
+  test("when the leader dies, calls go to a connected member at once, then to the new leader", async () => {
     const script = await following(3);
     await warm(script);
     script.member(3).dies();
@@ -135,14 +135,14 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["", "put", ""]);
   });
 
-  test("a leader in trouble is left alone for a while, then tried again", async () => {
+  test("avoids a failing leader for a while, then tries it again", async () => {
     const script = await following(3);
     await warm(script);
     script.member(3).rejects("NO_LEADER");
     await script.settle(script.client.get("a"));
     script.member(3).answer = (request) => Promise.resolve(plainAnswer(request, 3));
     await script.settle(script.client.put("a", "4"));
-    // Said again, it is no news.
+    // A duplicate report changes nothing.
     script.member(1).follows(3, 5);
     await script.settle(script.client.put("a", "4"));
     expect(asked(script)).toEqual(["range put put", "", "range"]);
@@ -151,7 +151,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["", "", "put"]);
   });
 
-  test("a leader that is open is turned to again, and nobody else dialled", async () => {
+  test("returns to a leader that is still connected, without dialing another member", async () => {
     const script = await following(1);
     await warm(script);
     script.member(1).rejects("NO_LEADER");
@@ -163,7 +163,7 @@ describe("preferLeader", () => {
     expect(script.dialed).toEqual([1, 2]);
   });
 
-  test("a leader that cannot be dialled costs no call anything, and is dialled again later", async () => {
+  test("an unreachable leader delays no call, and is redialed later", async () => {
     const script = await following(3);
     script.member(3).refuses();
     await warm(script);
@@ -177,7 +177,7 @@ describe("preferLeader", () => {
     expect(asked(script)).toEqual(["put", "", "put"]);
   });
 
-  test("a closed client looks for nobody, whatever is still being dialled", async () => {
+  test("a closed client stops looking for the leader, even with dials pending", async () => {
     const script = await following(3);
     let open!: () => void;
     script.member(3).dialed = () =>

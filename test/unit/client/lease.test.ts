@@ -1,4 +1,4 @@
-/** Leases as the client sees them: the calls, and a lease kept alive on virtual time. */
+/** The client's lease API: the calls, and keep-alive on virtual time. */
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, revision } from "../../../src/base/ids.ts";
@@ -71,7 +71,7 @@ describe("calls", () => {
   });
 });
 
-/** Collects until it ends. */
+/** Collects the responses until the keep-alive stops. */
 function collect(kept: KeepAlive): { readonly answers: LeaseKeepAliveResponse[]; readonly end: Promise<unknown> } {
   const answers: LeaseKeepAliveResponse[] = [];
   const end = (async () => {
@@ -84,7 +84,7 @@ function collect(kept: KeepAlive): { readonly answers: LeaseKeepAliveResponse[];
 }
 
 describe("keepAlive", () => {
-  test("renews three times within each TTL, whether or not anybody looks, and ends with the signal", async () => {
+  test("renews three times per TTL, even without a consumer, and stops on abort", async () => {
     const script = await Script.open(1);
     const stop = new AbortController();
     script.member(1).answer = async () => alive(6);
@@ -92,7 +92,7 @@ describe("keepAlive", () => {
     await script.world.runFor(19_000);
     expect(script.member(1).calls.length).toBe(10);
     expect(kept.deadline).toBe(18_000 + 6_000);
-    // Only the newest waited.
+    // Only the newest response was buffered.
     const { answers, end } = collect(kept);
     await script.world.runFor(2_500);
     expect(answers.map(({ deadline }) => deadline)).toEqual([24_000, 26_000]);
@@ -116,7 +116,7 @@ describe("keepAlive", () => {
     expect(script.member(1).calls.length).toBe(1);
   });
 
-  test("goes on over lost connections and other members", async () => {
+  test("survives lost connections and failover", async () => {
     const script = await Script.open(2);
     for (const each of script.members) each.answer = async () => alive(6);
     const { answers, end } = collect(script.client.lease.keepAlive(ID));
@@ -129,7 +129,7 @@ describe("keepAlive", () => {
     await script.world.runFor(4_000);
     expect(script.member(2).calls.length).toBeGreaterThan(4);
     for (let i = 1; i < answers.length; i++) {
-      // No answer came after the deadline of the one before.
+      // Each response arrived before the previous deadline.
       expect(answers[i]!.deadline - answers[i - 1]!.deadline).toBeLessThan(6_000);
     }
     expect(answers.at(-1)!.deadline).toBeGreaterThan(script.world.clock.now());
@@ -137,7 +137,7 @@ describe("keepAlive", () => {
     expect(await script.settle(end)).toMatchObject({ code: "CANCELLED" });
   });
 
-  test("ends at its deadline, no later, when nobody answers", async () => {
+  test("fails no later than its deadline when no member responds", async () => {
     const script = await Script.open(1);
     script.member(1).answer = async () => alive(6);
     const kept = script.client.lease.keepAlive(ID);
@@ -155,7 +155,7 @@ describe("keepAlive", () => {
   test.each([
     ["the lease has ended", async () => alive(0), "LEASE_NOT_FOUND"],
     ["the request is refused", () => Promise.reject(new StoreError("INVALID_REQUEST")), "INVALID_REQUEST"],
-  ])("ends when %s, and says so once", async (_name, answer, code) => {
+  ])("fails when %s, and reports it once", async (_name, answer, code) => {
     const script = await Script.open(1);
     script.member(1).answer = answer;
     const kept = script.client.lease.keepAlive(ID);
@@ -164,7 +164,7 @@ describe("keepAlive", () => {
     expect(await kept.ended).toMatchObject({ code });
   });
 
-  test("ends long before its deadline when its user has lost the right to it", async () => {
+  test("fails long before its deadline when the user loses permission", async () => {
     const script = await Script.open(1);
     let renewals = 0;
     script.member(1).answer = async () => {
@@ -176,7 +176,7 @@ describe("keepAlive", () => {
     expect(renewals).toBe(2);
   });
 
-  test("an answer that waited too long in a stopped process is no renewal", async () => {
+  test("a response delayed too long by a paused process does not count as a renewal", async () => {
     const script = await Script.open(1);
     const { clock } = script.world;
     script.member(1).answer = () => new Promise((resolve) => clock.after(4_000, () => resolve(alive(3))));

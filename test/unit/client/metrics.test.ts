@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import { answered, PUT, Script } from "./scripted.ts";
 
-test("a client counts its calls, how long they took with all attempts, and why they failed", async () => {
+test("a client records its calls, their latency including retries, and their errors", async () => {
   const script = await Script.open(1);
   const { client, world } = script;
   const later = <T>(ms: number, value: T): Promise<T> =>

@@ -17,7 +17,7 @@ import { answered, type Member, NOTHING, PUT, Script } from "./scripted.ts";
 
 const seed = testSeed();
 
-/** Members that register clients, each with an id of its own, and answer writes as told. */
+/** Members that register each client under a new id, and respond to writes as scripted. */
 async function open(count: number, options: { timeoutMs?: number } = {}) {
   const script = await Script.open(count, { exactlyOnce: true, ...options });
   let registered = 100;
@@ -44,7 +44,7 @@ async function open(count: number, options: { timeoutMs?: number } = {}) {
     script,
     client: script.client,
     writes,
-    /** What the next writes meet, in their order; after that all is well. */
+    /** Scripts the results of the next writes, in order. Later writes succeed. */
     meets: (...next: (StoreError | "ok" | "never")[]) => void answers.push(...next),
     get registrations() {
       return asked;
@@ -57,7 +57,7 @@ const failing = (code: ErrorCode, outcome: Outcome = "rejected", more: StoreErro
 const LOST = failing("CONNECTION_LOST", "unknown");
 
 describe("a client's writes", () => {
-  test("wait for one registration, which is asked for before the first of them and shared", async () => {
+  test("share one registration, which the first write triggers", async () => {
     const rig = await open(1);
     await rig.script.settle(rig.client.get("a"));
     expect(rig.registrations).toBe(0);
@@ -84,15 +84,15 @@ describe("a client's writes", () => {
     ["members.list", false, (client) => client.members.list()],
     ["members.remove", false, (client) => client.members.remove(leaseId(5) as never)],
   ];
-  test.each(numbered)("carry a number each: %s", async (_, isNumber, call) => {
+  test.each(numbered)("carry a sequence number: %s", async (_, isNumber, call) => {
     const rig = await open(1);
-    // What it makes of an answer of another kind is of no interest here.
+    // How the call handles a response of the wrong kind does not matter here.
     await rig.script.settle(call(rig.client).catch(() => {}));
     expect(rig.writes.length).toBe(isNumber ? 1 : 0);
     expect(rig.registrations).toBe(isNumber ? 1 : 0);
   });
 
-  test("are sent again under the same number when an outcome is unknown, on other members, and answered once", async () => {
+  test("are retried on other members with the same sequence number after an unknown outcome, and resolve once", async () => {
     const rig = await open(3);
     rig.meets(LOST, failing("LEADER_CHANGED", "unknown"), failing("TIMEOUT", "unknown"), failing("NO_LEADER"));
     expect((await rig.script.settle(rig.client.put("a", ""))).revision).toBe(5);
@@ -100,7 +100,7 @@ describe("a client's writes", () => {
     expect(new Set(rig.writes.map(({ member }) => member)).size).toBe(3);
   });
 
-  test("within the process too: there the same member is asked again", async () => {
+  test("are retried in process too, on the same member", async () => {
     const rig = await open(1);
     const random = { next: () => 0, bytes: (length: number) => new Uint8Array(length) };
     const { clock } = rig.script.world;
@@ -115,7 +115,7 @@ describe("a client's writes", () => {
     });
   });
 
-  test("that ended unknown are acknowledged too: what may still be under way is refused from the next write on", async () => {
+  test("with an unknown outcome are acknowledged too, so the next write fences off attempts still in flight", async () => {
     const rig = await open(1, { timeoutMs: 300 });
     rig.meets(LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST, LOST);
     const { error } = await rig.script.failure(rig.client.put("a", ""));
@@ -125,12 +125,12 @@ describe("a client's writes", () => {
   });
 });
 
-describe("the outcome speaks of the whole call", () => {
+describe("the outcome covers all attempts of a call", () => {
   interface Case {
     readonly name: string;
     readonly meets: readonly (StoreError | "ok" | "never")[];
     readonly ends: { readonly code: ErrorCode; readonly outcome: Outcome } | "answered";
-    /** Registrations that it takes. Default 1. */
+    /** The expected number of registrations. Default 1. */
     readonly registrations?: number;
   }
   const expired = failing("CLIENT_SESSION_EXPIRED");
@@ -222,7 +222,7 @@ describe("the outcome speaks of the whole call", () => {
     expect(finalError(other, true)).toBe(other);
   });
 
-  test("only what the state machine itself answers settles a call", () => {
+  test("only an error from the state machine is final", () => {
     for (const code of [
       "NO_LEADER",
       "TOO_MANY_REQUESTS",
@@ -233,7 +233,7 @@ describe("the outcome speaks of the whole call", () => {
       expect(isFinal(failing(code))).toBe(false);
     }
     expect(isFinal(failing("KEY_NOT_FOUND"))).toBe(true);
-    // Told by whom, if it is not known whether it happened?
+    // An error with an unknown outcome cannot have come from the state machine.
     expect(isFinal(failing("KEY_NOT_FOUND", "unknown"))).toBe(false);
     expect(nextStep(failing("INTERNAL", "unknown"), 1, 3, true)).toBe("fail");
     expect(nextStep(failing("DISK_FULL", "unknown"), 1, 3, true)).toBe("retry");
@@ -241,8 +241,8 @@ describe("the outcome speaks of the whole call", () => {
   });
 });
 
-test("what the state machine may answer to a numbered write settles its call, and nothing else does", () => {
-  /** Of the machine's refusals: what no numbered write meets, or what it is told before it is looked at. */
+test("exactly the state machine's errors for a write with a sequence number are final", () => {
+  /** State machine errors that such a write never gets, or gets before it is evaluated. */
   const others: readonly ErrorCode[] = [
     "LEADER_CHANGED",
     "MEMBER_NOT_FOUND",
@@ -274,7 +274,7 @@ test("what the state machine may answer to a numbered write settles its call, an
 });
 
 describe("giving up", () => {
-  test("before a registration there is nothing that could have happened", async () => {
+  test("nothing can have been applied before the registration", async () => {
     const rig = await open(1);
     const { answer } = rig.script.member(1);
     rig.script.member(1).answer = () => new Promise(() => {});
@@ -291,7 +291,7 @@ describe("giving up", () => {
     rig.script.member(1).answer = answer;
   });
 
-  test("a registration goes on for the others when the time of the one that asked for it is up", async () => {
+  test("a registration continues for other calls when the call that started it times out", async () => {
     const rig = await open(1);
     const { answer } = rig.script.member(1);
     let stalled = true;
@@ -312,7 +312,7 @@ describe("giving up", () => {
     expect(rig.writes.map(({ operation }) => operation.sequence)).toEqual([1]);
   });
 
-  test("an abort while a repeated write waits for its next attempt is unknown", async () => {
+  test("an abort during a write's backoff has the outcome unknown", async () => {
     const rig = await open(1);
     rig.meets(...Array.from({ length: 50 }, () => LOST));
     const aborter = new AbortController();
@@ -321,7 +321,7 @@ describe("giving up", () => {
     expect(error).toMatchObject({ code: "CANCELLED", outcome: "unknown" });
   });
 
-  test("so is one whose members are all gone after it was sent", async () => {
+  test("the outcome is unknown if all members die after the write was sent", async () => {
     const rig = await open(2);
     const { answer } = rig.script.member(1);
     const dies = async (member: Member, request: Request): Promise<never> => {
@@ -339,7 +339,7 @@ describe("giving up", () => {
 });
 
 describe("registrations", () => {
-  test("one slow call does not hold up the others: where a registration is full another one is taken", async () => {
+  test("a slow call does not block others: a full registration leads to a new one", async () => {
     const rig = await open(1, { timeoutMs: 30_000 });
     await rig.script.settle(rig.client.put("first", ""));
     rig.meets("never");
@@ -366,7 +366,7 @@ describe("registrations", () => {
     }
   });
 
-  test("one that has expired is not used again", async () => {
+  test("an expired registration is not reused", async () => {
     const rig = await open(1);
     rig.meets(failing("CLIENT_SESSION_EXPIRED"));
     await rig.script.settle(rig.client.put("a", ""));
@@ -374,7 +374,7 @@ describe("registrations", () => {
     expect(rig.writes.map(({ operation }) => operation.clientId)).toEqual([101, 102, 102]);
   });
 
-  test(`numbers are unique, and the lowest never passes one whose call goes on (seed ${seed})`, () => {
+  test(`sequence numbers are unique, and the lowest never passes a pending call (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(fc.constant("take" as const), fc.nat(2_000)), { maxLength: 3_000 }), (moves) => {
         const registration = new Registration(5);
@@ -400,7 +400,7 @@ describe("registrations", () => {
     );
   });
 
-  test("there are not endlessly many", async () => {
+  test("their number is bounded", async () => {
     const registrations = new Registrations();
     let ids = 0;
     while (registrations.hasCapacity) await registrations.add(async () => ++ids);
@@ -410,7 +410,7 @@ describe("registrations", () => {
   });
 });
 
-test("a client without exactly-once sends as to etcd: no registration, no numbers, and unknown is unknown", async () => {
+test("without exactly-once there is no registration and no sequence number, and an unknown outcome is final", async () => {
   const script = await Script.open(2, { exactlyOnce: false });
   for (const member of script.members) member.rejects("CONNECTION_LOST", { outcome: "unknown" });
   const { error } = await script.failure(script.client.put("a", ""));

@@ -1,4 +1,4 @@
-/** One address in front of several members: when the client dials it anew, and how often. */
+/** Redialing one address in front of several members: when the client redials, and how often. */
 import { describe, expect, test } from "vitest";
 import type { ClientOptions } from "../../../src/client/client.ts";
 import { Member, Script } from "./scripted.ts";
@@ -16,8 +16,8 @@ function learner(id: number): Member {
   return member;
 }
 
-describe("a member that cannot do it", () => {
-  test("is left for another behind the same address, and so is its connection", async () => {
+describe("a member that cannot serve the request", () => {
+  test("is replaced by another behind the same address, and its connection is closed", async () => {
     const [refuses, serves] = [learner(1), new Member(2)];
     const script = await front((n) => (n < 4 ? refuses : serves));
     await script.settle(script.client.put("a", "1"));
@@ -26,7 +26,7 @@ describe("a member that cannot do it", () => {
     expect(script.dials()).toBe(5);
   });
 
-  test("is believed once the address led to it alone: seven times, then ever more seldom", async () => {
+  test("is trusted once seven dials reach only it, and then redialed less and less often", async () => {
     const refuses = learner(1);
     const script = await front(() => refuses);
     const { error, afterMs } = await script.failure(script.client.put("a", "1"));
@@ -43,7 +43,7 @@ describe("a member that cannot do it", () => {
 });
 
 describe("a member without a leader", () => {
-  test("is left after a second or two, though nobody calls", async () => {
+  test("is left after a second or two, even without calls", async () => {
     const [cutOff, serves] = [new Member(1), new Member(2)];
     cutOff.follows(1, 5);
     serves.follows(2, 6);
@@ -69,7 +69,7 @@ describe("a member without a leader", () => {
     expect(script.dials()).toBe(1);
   });
 
-  test("is kept where the address is its own, and asked ever more seldom", async () => {
+  test("is kept if it is alone behind the address, and redialed less and less often", async () => {
     const member = new Member(1);
     member.follows(undefined, 5);
     const script = await front(() => member);

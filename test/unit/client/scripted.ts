@@ -1,4 +1,4 @@
-/** Channels and a dialler that do what a test says, on virtual time. */
+/** Scripted channels and dialer, on virtual time. */
 import { expect, onTestFinished } from "vitest";
 import { StoreError, type StoreErrorOptions } from "../../../src/base/errors.ts";
 import { clusterId, memberId, revision, term } from "../../../src/base/ids.ts";
@@ -32,7 +32,7 @@ export function answered(result: Result, member = 1): Response {
 export const PUT = answered({ kind: "put", revision: revision(5) });
 export const NOTHING = answered({ kind: "range", revision: revision(5), kvs: [], more: false, count: 0 });
 
-/** The plain answer to a request. */
+/** The default response to a request. */
 export function plainAnswer(request: Request, member = 1): Response {
   switch (request.kind) {
     case "range":
@@ -62,7 +62,7 @@ export class Member {
   leader: LeaderChange | undefined;
   suspected = 0;
   readonly #channels = new Set<ClientChannel>();
-  /** What a watch stream meets; nothing by default. */
+  /** Handles a watch stream. Fails the test by default. */
   watching: (receiver: WatchReceiver, options: WatchStreamOptions) => WatchStream = () =>
     expect.fail("no test of calls opens a watch");
 
@@ -80,19 +80,19 @@ export class Member {
     this.answer = () => Promise.reject(new StoreError(code, options));
   }
 
-  /** Tells its clients whom it follows. */
+  /** Notifies its clients of the leader it follows. */
   follows(member: number | undefined, inTerm: number): void {
     this.leader = { term: inTerm, member: member === undefined ? undefined : memberId(member) };
     for (const { onLeader } of this.#channels) onLeader?.(this.leader);
   }
 
-  /** Ends its connections, as a process that dies does. */
+  /** Closes its connections, like a crashed process. */
   dies(): void {
     for (const end of this.open) end();
     this.refuses();
   }
 
-  /** The channel of a client in its process. `stopped` is read when somebody asks for the channel's end. */
+  /** The channel of an in-process client. `stopped` is read when a caller subscribes to the channel's closing. */
   within(clock: Clock, stopped: () => Promise<undefined> = () => new Promise(() => {})): InProcessChannel {
     const service: ConstructorParameters<typeof InProcessChannel>[0] = {
       clock,
@@ -170,16 +170,16 @@ export class Script {
       dialed.push(member.id);
       return member.connect();
     };
-    // The first endpoint first, so that a test can tell what comes next.
+    // Start at the first endpoint, so that the order is predictable.
     const random = { next: () => 0, bytes: (length: number) => new Uint8Array(length) };
     const endpoints = members.map(({ id }) => `m${id}`);
-    // Members of a script know no registrations unless a test is about those (test/unit/client/once.test.ts).
+    // Scripted members do not support registrations, unless a test covers them (test/unit/client/once.test.ts).
     const client = await Client.open({ clock: world.clock, random, endpoints, dial, exactlyOnce: false, ...options });
     onTestFinished(() => client.close());
     return new Script(world, members, client, dialed);
   }
 
-  /** The member that stands at this place in the list of endpoints, from 1. */
+  /** The member at this position in the endpoint list, starting at 1. */
   member(place: number): Member {
     return this.members[place - 1]!;
   }
@@ -188,13 +188,13 @@ export class Script {
     return this.world.settle(promise, 120_000);
   }
 
-  /** The error with which it ends, and after how long. Somebody must let time pass meanwhile. */
+  /** The promise's error, and the time until it failed. The caller must advance the clock. */
   async caught(promise: Promise<unknown>): Promise<{ readonly error: StoreError; readonly afterMs: number }> {
     const begun = this.world.clock.now();
     return { error: await failure(promise), afterMs: this.world.clock.now() - begun };
   }
 
-  /** The same, and lets time pass until then. */
+  /** Like `caught`, but advances the clock itself. */
   failure(promise: Promise<unknown>): Promise<{ readonly error: StoreError; readonly afterMs: number }> {
     return this.settle(this.caught(promise));
   }

@@ -10,7 +10,7 @@ import { answered } from "./scripted.ts";
 
 const b = encodeUtf8;
 
-/** A txn whose requests are kept and which is answered with these results. */
+/** A txn that records its requests and responds with these results. */
 function begin(results: readonly OpResult[] = [], succeeded = true) {
   const sent: TxnRequest[] = [];
   const result: TxnResult = { kind: "txn", revision: revision(7), succeeded, results };
@@ -42,7 +42,7 @@ describe("compare", () => {
     expect(made).toStrictEqual(expected);
   });
 
-  test("an unknown operator is refused by name", () => {
+  test("an unknown operator is rejected with INVALID_REQUEST", () => {
     expect(thrown(() => compare.value("a", "==" as never, "1"))).toMatchObject({ code: "INVALID_REQUEST" });
     expect(thrown(() => compare.value("a", "constructor" as never, "1"))).toMatchObject({ code: "INVALID_REQUEST" });
   });
@@ -90,7 +90,7 @@ describe("Txn", () => {
     ]);
   });
 
-  test("each step gives a new txn: one can be the beginning of several", async () => {
+  test("each step returns a new txn, so several can share a prefix", async () => {
     const { txn, sent } = begin();
     const common = txn.if(compare.version("a", "=", 0));
     await common.then(op.put("a", "1")).commit();
@@ -101,7 +101,7 @@ describe("Txn", () => {
     ]);
   });
 
-  test("results come place by place, in the shape of each operation", async () => {
+  test("results are positional, and typed by their operation", async () => {
     const kv = {
       key: b("a"),
       createRevision: revision(2),
@@ -146,14 +146,14 @@ describe("Txn", () => {
     expect(outcome.results[0].count).toBe(0);
   });
 
-  test("a part twice is refused, as etcd's clients do", () => {
+  test("rejects a duplicate clause, as etcd's clients do", () => {
     const { txn } = begin();
     expect(thrown(() => txn.if().if()).message).toContain("a txn can have only one if");
     expect(thrown(() => txn.then(op.get("a")).then(op.get("a"))).message).toContain("a txn can have only one then");
     expect(thrown(() => txn.else(op.get("a")).else(op.get("a"))).message).toContain("a txn can have only one else");
   });
 
-  test("awaiting it instead of its commit is named, and sends nothing", async () => {
+  test("awaiting it without commit fails with a clear error, and sends nothing", async () => {
     const { txn, sent } = begin();
     const mistaken: unknown = txn;
     const awaited = (async () => await mistaken)();
@@ -164,7 +164,7 @@ describe("Txn", () => {
     expect(sent).toEqual([]);
   });
 
-  test("what is no operation is refused", async () => {
+  test("rejects an invalid operation", async () => {
     const { txn, sent } = begin();
     await expect(txn.then({ kind: "put" } as never).commit()).rejects.toMatchObject({ code: "INVALID_REQUEST" });
     await expect(txn.then(undefined as never).commit()).rejects.toMatchObject({ code: "INVALID_REQUEST" });

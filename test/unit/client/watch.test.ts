@@ -1,4 +1,4 @@
-/** Watches of the shipped client against whole members, on virtual time. */
+/** The real client's watches against complete members, on virtual time. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -50,7 +50,7 @@ class Setting extends Story {
     return value!;
   }
 
-  /** Reads until so many events came. */
+  /** Reads until `count` events have arrived. */
   async events(watch: Watch, count: number): Promise<string[]> {
     const all: string[] = [];
     while (all.length < count) all.push(...shown(await this.batch(watch)));
@@ -70,8 +70,8 @@ function shown({ events }: WatchResponse): string[] {
   });
 }
 
-describe("what a watch tells", () => {
-  test("what happens after it was opened, with what was before", async () => {
+describe("a watch delivers", () => {
+  test("events after it was opened, with the previous key-value", async () => {
     const at = await Setting.open();
     await at.put("a", "1");
     const watch = await at.opened("a", { prevKv: true });
@@ -91,14 +91,14 @@ describe("what a watch tells", () => {
     expect(batch.revision).toBe(3);
   });
 
-  test("nothing below a start that lies ahead", async () => {
+  test("nothing below a future start revision", async () => {
     const at = await Setting.open();
     const watch = await at.opened("a", { startRevision: 4 });
     for (const value of ["2", "3", "4", "5"]) await at.put("a", value);
     expect(await at.events(watch, 2)).toEqual(["4 put a=4", "5 put a=5"]);
   });
 
-  test("filters leave events out", async () => {
+  test("only the events that pass its filters", async () => {
     const at = await Setting.open();
     const [deletes, puts] = [await at.opened("a", { noPut: true }), await at.opened("a", { noDelete: true })];
     await at.put("a", "1");
@@ -108,7 +108,7 @@ describe("what a watch tells", () => {
     expect(await at.events(puts, 2)).toEqual(["2 put a=1", "4 put a=2"]);
   });
 
-  test("progress on request, once it has seen everything", async () => {
+  test("progress on request, once it is synced", async () => {
     const at = await Setting.open();
     const watch = await at.opened("a");
     await at.put("b", "1");
@@ -118,14 +118,14 @@ describe("what a watch tells", () => {
     expect(batch.revision).toBe(2);
   });
 
-  test("progress by itself, for who asked for it", async () => {
+  test("periodic progress notifications, if requested", async () => {
     const at = await Setting.open(1, { watchProgressIntervalMs: 1_000 });
     const watch = await at.opened("a", { progressNotify: true });
     await at.put("b", "1");
     expect((await at.batch(watch)).revision).toBe(2);
   });
 
-  test("a key that went with its lease says so", async () => {
+  test("the cause of a deletion when a lease expires", async () => {
     const at = await Setting.open();
     const { id } = await at.settle(at.client.lease.grant(2));
     await at.settle(at.client.put("a", "1", { lease: id }));
@@ -133,7 +133,7 @@ describe("what a watch tells", () => {
     expect(await at.events(watch, 1)).toEqual(["3 delete a expired"]);
   });
 
-  test("getAndWatch misses nothing in between", async () => {
+  test("every event after the read of getAndWatch", async () => {
     const at = await Setting.open();
     await at.put("a/1", "x");
     const { kvs, watch } = await at.settle(at.client.getAndWatch("a/", { prefix: true }));
@@ -158,7 +158,7 @@ describe("what a watch tells", () => {
     expect(await at.events(watch, 1)).toEqual(["3 put a/1=x"]);
   });
 
-  test("a revision larger than a message comes in parts and is told whole", async () => {
+  test("a revision larger than a message whole, reassembled from fragments", async () => {
     const at = await Setting.open();
     const value = "x".repeat(100_000);
     for (let i = 10; i < 40; i++) await at.put(`a/${i}`, value);
@@ -172,7 +172,7 @@ describe("what a watch tells", () => {
     expect(await at.events(watch, 1)).toEqual(["33 put a/50=after"]);
   });
 
-  test("many watches on one connection each hear their own", async () => {
+  test("only its own events when many watches share a connection", async () => {
     const at = await Setting.open();
     const watches = await Promise.all(Array.from({ length: 200 }, (_, i) => at.opened(`k${i}`)));
     for (let i = 0; i < 200; i += 50) await at.put(`k${i}`);
@@ -180,8 +180,8 @@ describe("what a watch tells", () => {
   });
 });
 
-describe("how a watch ends", () => {
-  test("a start that is compacted, with the compact revision", async () => {
+describe("watch termination", () => {
+  test("fails with the compact revision if its start revision is compacted", async () => {
     const at = await Setting.open();
     for (const value of ["1", "2", "3"]) await at.put("a", value);
     await at.settle(at.client.compact(4, { physical: true }));
@@ -190,7 +190,7 @@ describe("how a watch ends", () => {
     expect(await at.events(at.client.watch("a", { startRevision: 4 }), 1)).toEqual(["4 put a=3"]);
   });
 
-  test("close, leaving a loop and a signal release it at the server", async () => {
+  test("close, leaving the loop and an abort each release it on the server", async () => {
     const at = await Setting.open();
     const controller = new AbortController();
     const [closed, left, signalled] = [
@@ -217,7 +217,7 @@ describe("how a watch ends", () => {
     expect(server.metricSources().watches.streams).toBe(0);
   });
 
-  test("with its client", async () => {
+  test("fails when its client closes", async () => {
     const at = await Setting.open();
     const client = await at.another("second", at.cluster.names);
     const watch = await at.opened("a", {}, client);
@@ -232,13 +232,13 @@ describe("how a watch ends", () => {
     ["a start that is no whole number", "a", { startRevision: 1.5 }, "startRevision"],
     ["an empty range", "b", { rangeEnd: "a" }, "watcher range is empty"],
     ["two selections", "a", { prefix: true, rangeEnd: "b" }, "choose one"],
-  ])("%s is refused at once, by name", async (_, key, options, text) => {
+  ])("%s is rejected at once with a specific error", async (_, key, options, text) => {
     const at = await Setting.open();
     expect(() => at.client.watch(key, options)).toThrow(text);
     expect(at.cluster.server(at.cluster.names[0]!)!.metricSources().watches.watchers).toBe(0);
   });
 
-  test("a second reader is refused, the first goes on", async () => {
+  test("a second reader is rejected, and the first continues", async () => {
     const at = await Setting.open();
     const watch = await at.opened("a");
     const first = watch.next();
@@ -248,8 +248,8 @@ describe("how a watch ends", () => {
   });
 });
 
-describe("a watch goes on", () => {
-  /** Puts `count` times while `trouble` happens; what the watch told must be every revision once, in order. */
+describe("a watch resumes", () => {
+  /** Writes in each round while `trouble` injects faults. The watch must deliver every revision once, in order. */
   async function through(at: Setting, watch: Watch, rounds: number, trouble: (round: number) => void): Promise<void> {
     const told: number[] = [];
     const reading = (async () => {
@@ -265,7 +265,7 @@ describe("a watch goes on", () => {
     }
     const { revision } = await at.put("a", "last");
     await at.settle(reading);
-    // A put that was tried twice may have happened twice: the store tells how many there were.
+    // A retried put may have been applied twice, so take the count from the store's revision.
     expect(told).toEqual(Array.from({ length: revision - 1 }, (_, i) => i + 2));
   }
 
@@ -280,7 +280,7 @@ describe("a watch goes on", () => {
     });
   });
 
-  test("when its own member dies and comes back, the only one it knows", async () => {
+  test("when its only known member dies and restarts", async () => {
     const at = await Setting.open(3);
     const name = at.cluster.names.find((each) => each !== at.cluster.leader)!;
     const client = await at.another("second", [name]);
@@ -291,7 +291,7 @@ describe("a watch goes on", () => {
     });
   }, 30_000);
 
-  test("elsewhere, when its member is cut off from the others", async () => {
+  test("on another member when its own is partitioned", async () => {
     const at = await Setting.open(3);
     const { cluster, world } = at;
     const name = cluster.names.find((each) => each !== cluster.leader)!;
@@ -315,7 +315,7 @@ describe("a watch goes on", () => {
     expect(await world.until(() => told === revision, 60_000)).toBe(true);
   }, 30_000);
 
-  test("and says so when it cannot: what it missed is compacted", async () => {
+  test("or fails if the missed revisions are compacted", async () => {
     const at = await Setting.open(3);
     const name = at.cluster.names.find((each) => each !== at.cluster.leader)!;
     const client = await at.another("second", [name]);
@@ -330,8 +330,8 @@ describe("a watch goes on", () => {
   });
 });
 
-describe("a watch whose next revision was compacted while it was away", () => {
-  /** `meanwhile` happens without it, and is compacted. */
+describe("a watch whose next revision was compacted while it was disconnected", () => {
+  /** `meanwhile` runs while the watch is disconnected, and is then compacted. */
   async function back(options: WatchOptions, meanwhile: (at: Setting) => Promise<unknown>) {
     const at = await Setting.open();
     const { cluster, world } = at;
@@ -352,7 +352,7 @@ describe("a watch whose next revision was compacted while it was away", () => {
   test.each<[string, WatchOptions]>([
     ["one key", {}],
     ["a prefix", { prefix: true }],
-  ])("ends with it where something happened to %s, though nothing is left of that", async (_name, options) => {
+  ])("fails if %s changed, although no trace of the change remains", async (_name, options) => {
     const { at, watch, revision } = await back(options, async (to) => {
       await to.put("a");
       await to.settle(to.client.delete("a"));
@@ -360,14 +360,14 @@ describe("a watch whose next revision was compacted while it was away", () => {
     expect(await at.failure(watch)).toMatchObject({ code: "COMPACTED", details: { compactRevision: revision } });
   });
 
-  test("goes on where nothing did", async () => {
+  test("resumes if none of its keys changed", async () => {
     const { at, watch } = await back({ prefix: true }, (to) => to.put("b"));
     const { revision } = await at.put("a/1", "news");
     expect(await at.events(watch, 1)).toEqual([`${revision} put a/1=news`]);
   });
 });
 
-test("a reader that does not read holds a window at most, and nobody up; then it gets everything", async () => {
+test("a stalled reader buffers at most one window, blocks no other watch, and later gets everything", async () => {
   const at = await Setting.open();
   const [slow, fast] = [await at.opened("a"), await at.opened("a")];
   const value = "x".repeat(100_000);
@@ -389,7 +389,7 @@ test("a reader that does not read holds a window at most, and nobody up; then it
   expect(server.metricSources().watches.slowWatchers).toBe(0);
 });
 
-describe("within a process", () => {
+describe("in process", () => {
   async function within(): Promise<{ at: Setting; client: Client }> {
     const at = await Setting.open();
     const channel = at.cluster.server(at.cluster.names[0]!)!.channel();
@@ -399,7 +399,7 @@ describe("within a process", () => {
     return { at, client };
   }
 
-  test("the same, and what the reader does to a value reaches nobody else", async () => {
+  test("delivers the same events, and gives each reader its own copy of a value", async () => {
     const { at, client } = await within();
     const [one, other] = [await at.opened("a", {}, client), await at.opened("a", {}, client)];
     await at.put("a", "1");
@@ -409,7 +409,7 @@ describe("within a process", () => {
     expect(await at.events(client.watch("a", { startRevision: 1 }), 1)).toEqual(["2 put a=1"]);
   });
 
-  test("ends with the member", async () => {
+  test("fails when the member stops", async () => {
     const { at, client } = await within();
     const watch = await at.opened("a", {}, client);
     const reading = failure(watch.next());
@@ -417,7 +417,7 @@ describe("within a process", () => {
     expect(await at.settle(reading)).toMatchObject({ code: "STOPPED" });
   });
 
-  test("a slow reader is a cursor here too", async () => {
+  test("a slow reader also catches up from the history", async () => {
     const { at, client } = await within();
     const watch = await at.opened("a", {}, client);
     const value = "x".repeat(100_000);
@@ -428,7 +428,7 @@ describe("within a process", () => {
   });
 });
 
-test("a learner's refusal is not the end of a watch whose voter comes back", async () => {
+test("a learner's rejection does not fail a watch whose voter comes back", async () => {
   const script = await Script.open(2);
   const [voter, learner] = [script.member(1), script.member(2)];
   const idle = { request() {}, consumed() {}, close() {} };

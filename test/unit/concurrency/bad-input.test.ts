@@ -1,4 +1,4 @@
-/** What a careless program asks of the recipes: one named error each, and nothing changes. */
+/** Invalid input to the concurrency primitives: each case fails with a specific error and changes nothing. */
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -141,7 +141,7 @@ const TABLE: readonly Case[] = [
   ],
 ];
 
-describe("bad input to the recipes", () => {
+describe("invalid input to the concurrency primitives", () => {
   test.each(TABLE)("%s: %s", async (_name, code, message, ask) => {
     const { client } = await member();
     const session = await Session.open(client, { ttl: 30 });

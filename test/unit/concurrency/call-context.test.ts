@@ -3,15 +3,15 @@ import { type ErrorCode, type Outcome, StoreError } from "../../../src/base/erro
 import { ClientCallContext } from "../../../src/concurrency/call-context.ts";
 import { failure, member } from "../../support/lock-member.ts";
 
-describe("what may be done twice", () => {
+describe("an idempotent step", () => {
   test.each<[ErrorCode, Outcome]>([
     ["LEADER_CHANGED", "unknown"],
     ["TOO_MANY_REQUESTS", "rejected"],
-    // A laptop that slept: the connection went in mid-call, and the registration meanwhile.
+    // A laptop that slept: the connection was lost in mid-call, and the client session expired meanwhile.
     ["CLIENT_SESSION_EXPIRED", "unknown"],
-    // A leader's value of 100 KB, whose first answer was lost.
+    // A leader's value of 100 KB, whose first response was lost.
     ["RESULT_EVICTED", "applied"],
-  ])("is done again after %s (%s)", async (code, outcome) => {
+  ])("is retried after %s (%s)", async (code, outcome) => {
     const { client } = await member();
     using bounds = new ClientCallContext(client, {});
     let attempts = 0;
@@ -23,7 +23,7 @@ describe("what may be done twice", () => {
     expect([done, attempts]).toEqual(["done", 2]);
   });
 
-  test("is not after what another attempt would only repeat, and its error speaks of all attempts", async () => {
+  test("is not retried after a permanent error, whose outcome covers all attempts", async () => {
     const { client } = await member();
     using bounds = new ClientCallContext(client, {});
     let attempts = 0;

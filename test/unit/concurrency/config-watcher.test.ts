@@ -6,7 +6,7 @@ import { failure, member, Stage } from "../../support/lock-member.ts";
 
 const Limits = v.object({ max: v.pipe(v.number(), v.minValue(1)), region: v.optional(v.string(), "eu") });
 
-/** The next so many updates, each as a short text. */
+/** The next `count` updates, each as a short text. */
 async function told<T>(updates: AsyncIterator<ConfigUpdate<T>>, count: number): Promise<string[]> {
   const all: string[] = [];
   while (all.length < count) {
@@ -19,7 +19,7 @@ async function told<T>(updates: AsyncIterator<ConfigUpdate<T>>, count: number): 
 }
 
 describe("a ConfigWatcher", () => {
-  test("has the value that is there, follows it, and keeps the last good one", async () => {
+  test("starts with the current value, follows changes, and keeps the last valid one", async () => {
     const { client } = await member();
     await client.put("limits", '{"max":1}');
     await using config = await ConfigWatcher.open(client, "limits", Limits);
@@ -48,7 +48,7 @@ describe("a ConfigWatcher", () => {
     expect(config.current).toEqual({ max: 4, region: "eu" });
   });
 
-  test("says by name what is wrong, where, and since when", async () => {
+  test("reports an invalid value with its error, key and revision", async () => {
     const { client } = await member();
     await client.put("limits", '{"max":0}');
     await using config = await ConfigWatcher.open(client, "limits", Limits);
@@ -62,7 +62,7 @@ describe("a ConfigWatcher", () => {
     expect(update.error.message).toMatch(/^quorate: the value of limits is invalid: max: Invalid value/);
   });
 
-  test("takes a function, also one that waits; what it throws is the cause", async () => {
+  test("accepts a sync or async function, and uses its exception as the cause", async () => {
     const { client } = await member();
     const oops = new RangeError("too much");
     await using config = await ConfigWatcher.open(client, "limit", async (value) => {
@@ -80,7 +80,7 @@ describe("a ConfigWatcher", () => {
     expect(config.current).toBe(8);
   });
 
-  test("takes a schema that is a function, and another encoding than JSON", async () => {
+  test("accepts a callable schema, and an encoding other than JSON", async () => {
     const { client } = await member();
     await client.put("name", "plain text");
     const schema = Object.assign(() => expect.fail("not the function"), {
@@ -90,7 +90,7 @@ describe("a ConfigWatcher", () => {
     expect(config.current).toBe("plain text");
   });
 
-  test("a reader that is slow is told the newest, and that something invalid came after it; one that is not, all", async () => {
+  test("a slow reader gets the newest valid value and a later invalid one; a fast reader gets all", async () => {
     const { client } = await member();
     await using config = await ConfigWatcher.open(client, "n", v.number());
     const slow = config.updates();
@@ -108,7 +108,7 @@ describe("a ConfigWatcher", () => {
     expect(await told(slow, 1)).toEqual(["end"]);
   });
 
-  test("with a prefix it is a live map, and one transaction appears at once", async () => {
+  test("with a prefix it is a live map, and a transaction appears atomically", async () => {
     const { client } = await member();
     await client.put("flags/a", "true");
     await client.put("flags/b", "7");
@@ -129,7 +129,7 @@ describe("a ConfigWatcher", () => {
     ]);
     expect(flags.revision).toBe(revision);
     expect(await next()).toBe("value a");
-    // A slow reader does not hear of keys that came and went.
+    // A slow reader does not see keys that were created and deleted meanwhile.
     const watch = client.watch("flags/z", { startRevision: revision });
     await client.put("flags/c", "true");
     await client.delete("flags/", { prefix: true });
@@ -158,7 +158,7 @@ describe("a ConfigWatcher", () => {
     expect((await ConfigWatcher.open(client, "n", v.number())).current).toBeUndefined();
   });
 
-  test("ends with its client, by name", async () => {
+  test("fails with a specific error when its client closes", async () => {
     const { client } = await member();
     const config = await ConfigWatcher.open(client, "n", v.number());
     const updates = config.updates();
@@ -173,8 +173,8 @@ describe("a ConfigWatcher", () => {
   });
 });
 
-describe("a ConfigWatcher through faults", () => {
-  test("goes on through changes of leaders, and through a compaction of all that it missed", async () => {
+describe("a ConfigWatcher under faults", () => {
+  test("survives leader changes, and a compaction of everything it missed", async () => {
     const stage = await Stage.open(441);
     const { client } = await stage.client();
     const watching = await stage.client();
@@ -205,7 +205,7 @@ describe("a ConfigWatcher through faults", () => {
     await stage.settle(config.close());
   });
 
-  test("forgets a value that was deleted unseen, though an invalid one came after it", async () => {
+  test("drops a value whose deletion it missed, even if an invalid value followed", async () => {
     const stage = await Stage.open(442);
     const { client } = await stage.client();
     const watching = await stage.client();

@@ -14,12 +14,12 @@ async function candidate(client: Client, ttl = 30): Promise<{ session: Session; 
   return { session, election: new Election(session, "boss") };
 }
 
-/** Returns once so many stand. */
+/** Returns once there are `count` candidates. */
 async function standing(client: Client, count: number): Promise<void> {
   while ((await client.get("boss/", { prefix: true })).count < count);
 }
 
-/** The next so many values told. */
+/** The next `count` observed values. */
 async function values(told: AsyncIterator<{ readonly kv: { text(): string } }>, count: number): Promise<string[]> {
   const all: string[] = [];
   while (all.length < count) {
@@ -31,7 +31,7 @@ async function values(told: AsyncIterator<{ readonly kv: { text(): string } }>, 
 }
 
 describe("the election's keys and transactions are etcd's", () => {
-  test("to campaign, to wait, to proclaim, to resign and to ask who leads", async () => {
+  test("for campaign, wait, proclaim, resign and leader", async () => {
     const { client, asked } = await member();
     const a = await candidate(client);
     const b = await candidate(client);
@@ -85,7 +85,7 @@ describe("the election's keys and transactions are etcd's", () => {
     });
   });
 
-  test("a candidate that stands already keeps its place and changes its value", async () => {
+  test("an existing candidate keeps its position and updates its value", async () => {
     const { client } = await member();
     const { session, election } = await candidate(client);
     await client.put(election.key, "from before", { lease: session.lease });
@@ -95,14 +95,14 @@ describe("the election's keys and transactions are etcd's", () => {
     expect((await election.leader()).kv.text()).toBe("now");
     await election.campaign("again");
     expect((await election.leader()).kv).toMatchObject({ createRevision: 2, version: 3 });
-    // The same value is no write.
+    // An unchanged value causes no write.
     await election.campaign("again");
     expect((await election.leader()).kv).toMatchObject({ createRevision: 2, version: 3 });
   });
 });
 
 describe("an election", () => {
-  test("is led by one at a time, with rising tokens, in the order of standing", async () => {
+  test("has one leader at a time, in campaign order, with increasing fencing tokens", async () => {
     const { client } = await member();
     const told: string[] = [];
     const controller = new AbortController();
@@ -125,7 +125,7 @@ describe("an election", () => {
     expect(await failure(observing)).toMatchObject({ code: "CANCELLED" });
   });
 
-  test("nobody leads, then somebody: observers are told of that one, and of what it proclaims", async () => {
+  test("notifies observers of the first leader and of its proclamations", async () => {
     const { client } = await member();
     const { election } = await candidate(client);
     expect(await failure(election.leader())).toMatchObject({
@@ -142,7 +142,7 @@ describe("an election", () => {
     await told.return();
   });
 
-  test("an observer that missed what was compacted goes on with the newest", async () => {
+  test("an observer that missed compacted revisions resumes with the newest value", async () => {
     const stage = await Stage.open(421);
     const { client } = await stage.client();
     const observer = await stage.client();
@@ -176,7 +176,7 @@ describe("an election", () => {
     expect((await client.get("boss/", { prefix: true })).count).toBe(1);
   });
 
-  test("a leader whose key is gone leads no more, and hears of it", async () => {
+  test("a leader whose key is deleted loses leadership and is notified", async () => {
     const { client } = await member();
     const { election } = await candidate(client);
     await election.campaign("a");
@@ -189,7 +189,7 @@ describe("an election", () => {
     expect((await client.get("boss/", { prefix: true })).count).toBe(0);
   });
 
-  test("goes on where an earlier program of the same lease left off", async () => {
+  test("can be resumed by a later process with the same lease", async () => {
     const { client } = await member();
     const { session, election } = await candidate(client);
     await election.campaign("a");
@@ -203,8 +203,8 @@ describe("an election", () => {
   });
 });
 
-describe("a candidate whose lease ends while it waits", () => {
-  test("does not win: etcd's campaign would, and only the next proclamation would fail", async () => {
+describe("a candidate whose lease expires", () => {
+  test("while it waits does not win, unlike in etcd, where only the next proclaim would fail", async () => {
     const { client } = await member();
     const a = await candidate(client);
     const b = await candidate(client);
@@ -218,7 +218,7 @@ describe("a candidate whose lease ends while it waits", () => {
     expect((await client.get("boss/", { prefix: true })).count).toBe(0);
   });
 
-  test("stopped past its TTL: another leads, and what the first does late does not land", async () => {
+  test("during a pause is replaced as leader, and its late write is fenced off", async () => {
     const stage = await Stage.open(422);
     const one = await stage.client();
     const two = await stage.client();

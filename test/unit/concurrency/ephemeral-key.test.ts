@@ -4,7 +4,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
-test("the key is there as long as its owner, with the newest value", async () => {
+test("the key exists as long as its owner, with the newest value", async () => {
   const { client } = await member();
   const here = await putEphemeral(client, "services/7", "a:1");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1");
@@ -16,7 +16,7 @@ test("the key is there as long as its owner, with the newest value", async () =>
   expect(here.signal.aborted).toBe(false);
 });
 
-test("a process that was stopped for longer than the TTL is missing meanwhile, and comes back by itself", async () => {
+test("the key of a process paused past its TTL disappears, and is registered again automatically", async () => {
   const stage = await Stage.open(451);
   const one = await stage.client();
   const two = await stage.client();
@@ -38,7 +38,7 @@ test("a process that was stopped for longer than the TTL is missing meanwhile, a
   await stage.settle(here[Symbol.asyncDispose]());
 });
 
-test("without a majority, the first registration ends soon after its timeout", async () => {
+test("without a quorum, the first registration fails soon after its timeout", async () => {
   const stage = await Stage.open(773);
   const { client } = await stage.client();
   const put = client.put.bind(client);
@@ -54,7 +54,7 @@ test("without a majority, the first registration ends soon after its timeout", a
   expect(stage.now - begun).toBeLessThan(6_000);
 });
 
-test("a lease that somebody revokes is replaced", async () => {
+test("a revoked lease is replaced", async () => {
   const { client } = await member();
   await using _ = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const before = (await client.get("services/7")).kvs[0]!;
@@ -72,7 +72,7 @@ test("a key that can't be registered is an error", async () => {
   expect((await client.lease.list()).leases).toEqual([]);
 });
 
-test("a value that is refused leaves the key as it was", async () => {
+test("a rejected value leaves the key unchanged", async () => {
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1");
   const before = (await client.get("services/7")).kvs[0]!;
@@ -86,7 +86,7 @@ test("a value that is refused leaves the key as it was", async () => {
   expect(here.signal.aborted).toBe(false);
 });
 
-test("values that are refused at the same time do not come back when the key is registered again", async () => {
+test("concurrently rejected values do not reappear when the key is registered again", async () => {
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const refused = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
@@ -142,7 +142,7 @@ test("a value that can't be registered any more is an error", async () => {
   expect(await failure(here.set("a:2"))).toMatchObject({ code: "PERMISSION_DENIED" });
 });
 
-test("a process that comes back leaves the key to the process that has replaced it", async () => {
+test("a resumed process leaves the key to the process that replaced it", async () => {
   const stage = await Stage.open(461);
   const [one, two] = [await stage.client(), await stage.client()];
   const old = await stage.settle(putEphemeral(one.client, "services/7", "old", { ttl: 3 }));
@@ -158,7 +158,7 @@ test("a process that comes back leaves the key to the process that has replaced 
   await stage.settle(now[Symbol.asyncDispose]());
 });
 
-test("a new value does not go to the process that has replaced this one", async () => {
+test("a new value does not overwrite the key of the process that replaced this one", async () => {
   const { client } = await member();
   await using old = await putEphemeral(client, "services/7", "old");
   await using now = await putEphemeral(client, "services/7", "new");

@@ -6,7 +6,7 @@ import { Session } from "../../../src/concurrency/session.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("initializeOnce", () => {
-  test("ten at once: one does it, the others wait until it is done", async () => {
+  test("with ten concurrent callers, one runs the function and the others wait for it", async () => {
     const { client } = await member();
     let runs = 0;
     let done = false;
@@ -27,7 +27,7 @@ describe("initializeOnce", () => {
     expect(await initializeOnce(client, "setup", () => expect.fail("done already"))).toBe(false);
   });
 
-  test("one that fails lets another try, and its error is its own", async () => {
+  test("a caller that fails gets its own error, and another may try", async () => {
     const { client } = await member();
     const oops = new Error("oops");
     await expect(
@@ -38,7 +38,7 @@ describe("initializeOnce", () => {
     expect(await initializeOnce(client, "setup", () => {})).toBe(true);
   });
 
-  test("one that dies half-way lets another take over; what it does late does not land", async () => {
+  test("another caller takes over from one that stalls halfway, whose late write is fenced off", async () => {
     const stage = await Stage.open(431);
     const one = await stage.client();
     const two = await stage.client();
@@ -48,7 +48,7 @@ describe("initializeOnce", () => {
       "setup",
       async ({ isOwner, fencingToken: token }) => {
         begun = token;
-        one.host.pause(); // as a process that was stopped in here
+        one.host.pause(); // Simulates a process pause at this point.
         const { succeeded } = await one.client.txn().if(isOwner()).then(op.put("config", "first")).commit();
         expect(succeeded).toBe(false);
       },
@@ -73,7 +73,7 @@ describe("initializeOnce", () => {
     expect((await stage.settle(two.client.get("setup"))).count).toBe(1);
   });
 
-  test("one that lost its turn before it was written down says so, and another may do it", async () => {
+  test("a caller that lost the lock before recording completion fails, and another may run", async () => {
     const { client } = await member();
     const lost = initializeOnce(client, "setup", async () => {
       const { leases } = await client.lease.list();
@@ -83,7 +83,7 @@ describe("initializeOnce", () => {
     expect(await initializeOnce(client, "setup", () => {})).toBe(true);
   });
 
-  test("its marker is no contender of its lock, and a wait ends by its signal", async () => {
+  test("its marker is not a contender for its lock, and a signal cancels the wait", async () => {
     const { client } = await member();
     await using session = await Session.open(client);
     const mutex = new Mutex(session, "setup");

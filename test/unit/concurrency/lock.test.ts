@@ -6,7 +6,7 @@ import { Session } from "../../../src/concurrency/session.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("withLock", () => {
-  test("one works at a time, each gets its own result, and nothing is left", async () => {
+  test("runs one function at a time, returns each result, and leaves nothing behind", async () => {
     const { client } = await member();
     let working = 0;
     const tokens: number[] = [];
@@ -46,7 +46,7 @@ describe("withLock", () => {
     expect(await leading).toEqual(["mine=me"]);
   });
 
-  test("a function that fails gives the lock back, and its error is its own", async () => {
+  test("releases the lock and rethrows if the function fails", async () => {
     const { client } = await member();
     const oops = new Error("oops");
     await expect(
@@ -57,7 +57,7 @@ describe("withLock", () => {
     expect(await withLock(client, "jobs", () => "free")).toBe("free");
   });
 
-  test("a lock that was lost before the function ended is an error with an unknown outcome", async () => {
+  test("fails with an unknown outcome if the lock was lost before the function returned", async () => {
     const { client } = await member();
     const lost = withLock(client, "jobs", async ({ isOwner }) => {
       await client.lease.revoke((await client.lease.list()).leases[0]!);
@@ -66,7 +66,7 @@ describe("withLock", () => {
     expect(await failure(lost)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
   });
 
-  test("the wait ends as the options say", async () => {
+  test("the options limit the wait", async () => {
     const { client } = await member();
     await using lock = await acquireLock(client, "jobs");
     expect(await failure(withLock(client, "jobs", () => {}, { timeoutMs: 50 }))).toMatchObject({
@@ -80,7 +80,7 @@ describe("withLock", () => {
     expect(await lock.release()).toBe(false);
   });
 
-  test("without a majority, a wait and a release end soon after their timeouts", async () => {
+  test("without a quorum, a wait and a release fail soon after their timeouts", async () => {
     const stage = await Stage.open(771);
     const [one, two] = [await stage.client(), await stage.client()];
     const lock = await stage.settle(acquireLock(one.client, "jobs", { ttl: 60 }));
@@ -96,7 +96,7 @@ describe("withLock", () => {
     expect(stage.now - begun).toBeLessThan(8_000);
   });
 
-  test("the signal aborts before another process has the lock, also if the answer to the release is lost", async () => {
+  test("the signal aborts before another process gets the lock, even if the release response is lost", async () => {
     const stage = await Stage.open(467);
     const [one, two] = [await stage.client(), await stage.client()];
     const { network } = stage.world;
@@ -110,7 +110,7 @@ describe("withLock", () => {
     expect(await stage.settle(released)).toBe(true);
   });
 
-  test("a lease that is revoked during the wait is replaced, and the wait goes on", async () => {
+  test("a lease revoked during the wait is replaced, and the wait continues", async () => {
     const { client } = await member();
     const lock = await acquireLock(client, "jobs");
     const waiting = withLock(client, "jobs", () => "mine");
@@ -131,7 +131,7 @@ describe("withLock", () => {
 test.each([
   ["lead", withLeadership],
   ["withLock", withLock],
-] as const)("%s returns the result of a job if only the answer to the release was lost", async (_, recipe) => {
+] as const)("%s returns the job's result if only the release response was lost", async (_, recipe) => {
   const stage = await Stage.open(466);
   const { client, host } = await stage.client();
   const { network } = stage.world;
@@ -151,8 +151,8 @@ test.each([
   expect(runs).toBe(1);
 });
 
-describe("lead", () => {
-  test("a leader that is cut off hears of it, another one leads, and the first one stands again", async () => {
+describe("withLeadership", () => {
+  test("a partitioned leader is notified, another takes over, and the first campaigns again", async () => {
     const stage = await Stage.open(441);
     const one = await stage.client();
     const two = await stage.client();
@@ -183,12 +183,12 @@ describe("lead", () => {
     await stage.world.runFor(1_000);
     const cancelled = failure(second);
     stop.abort();
-    // The leader ends its work; the one that waits is cancelled.
+    // The leader finishes its work, and the waiting candidate is cancelled.
     expect(await stage.settle(first)).toBe("one");
     expect(await stage.settle(cancelled)).toMatchObject({ code: "CANCELLED" });
   });
 
-  test("a leader works again after the whole cluster was away, also if its calls failed meanwhile", async () => {
+  test("a leader reruns its job after a full cluster outage, even if its calls failed meanwhile", async () => {
     const stage = await Stage.open(461);
     const { client } = await stage.client();
     let runs = 0;
@@ -209,7 +209,7 @@ describe("lead", () => {
     expect(runs).toBe(2);
   });
 
-  test("a leader that has done its work does not do it again because nobody answers its release", async () => {
+  test("a finished job is not rerun because the release gets no response", async () => {
     const stage = await Stage.open(462);
     const { client } = await stage.client();
     let runs = 0;
@@ -229,7 +229,7 @@ describe("lead", () => {
     expect(runs).toBe(1);
   });
 
-  test("a leader that has done its work does not do it again because its lease ends before anybody answers", async () => {
+  test("a finished job is not rerun because the lease expires before any response", async () => {
     const stage = await Stage.open(463);
     const { client, host } = await stage.client();
     const { network } = stage.world;
@@ -252,7 +252,7 @@ describe("lead", () => {
     expect(runs).toBe(1);
   });
 
-  test("a leader that is told to stop returns its result, also if nobody answers its release", async () => {
+  test("a cancelled leader returns its result, even if the release gets no response", async () => {
     const stage = await Stage.open(464);
     const { client } = await stage.client();
     const stop = new AbortController();
@@ -264,7 +264,7 @@ describe("lead", () => {
     expect(await stage.settle(withLeadership(client, "job", work, { ttl: 60, signal: stop.signal }))).toBe("done");
   });
 
-  test("a job that gives up the leadership itself is done once it ends", async () => {
+  test("a job that resigns is done when it returns", async () => {
     const { client } = await member();
     let runs = 0;
     const work = async (leadership: LockHandle) => {
@@ -275,7 +275,7 @@ describe("lead", () => {
     expect(await withLock(client, "job", (lock) => lock.release())).toBe(true);
   });
 
-  test("a job that gives up the leadership itself, and then fails because its signal aborts, does not run again", async () => {
+  test("a job that resigns and then fails on its aborted signal is not rerun", async () => {
     const { client } = await member();
     let runs = 0;
     const work = async (leadership: LockHandle) => {
@@ -288,7 +288,7 @@ describe("lead", () => {
     expect(runs).toBe(1);
   });
 
-  test("a leader that stops because its session is lost works again, also if its lease is still there", async () => {
+  test("a job that stops on a lost session is rerun, even if the lease still exists", async () => {
     const stage = await Stage.open(468);
     const { client } = await stage.client();
     const stop = new AbortController();
@@ -301,7 +301,7 @@ describe("lead", () => {
     await stage.world.until(() => runs === 1, 10_000);
     for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     await stage.world.runFor(4_000);
-    // The new leader of the cluster gives all leases their full time again.
+    // The cluster's new leader resets all leases to their full TTL.
     for (const name of stage.cluster.names) stage.cluster.start(name);
     await stage.world.runFor(20_000);
     expect(runs).toBe(2);
@@ -309,7 +309,7 @@ describe("lead", () => {
     await stage.settle(leading);
   });
 
-  test("a job that fails because another session of its own is lost does not keep the cluster busy", async () => {
+  test("a job that fails on another lost session of its own does not keep the cluster busy", async () => {
     const stage = await Stage.open(470);
     const { client } = await stage.client();
     const other = await stage.settle(Session.open(client));
@@ -328,7 +328,7 @@ describe("lead", () => {
   });
 
   test.each(["LOCK_RELEASED", "ELECTION_NOT_LEADER"] as const)(
-    "%s from another lock of the job ends it",
+    "%s from another lock inside the job fails the call",
     async (code) => {
       const { client } = await member();
       let runs = 0;
@@ -340,7 +340,7 @@ describe("lead", () => {
     },
   );
 
-  test("a leader that fails gives the leadership to the next one", async () => {
+  test("a leader that fails passes leadership to the next candidate", async () => {
     const { client } = await member();
     const oops = new Error("oops");
     await expect(withLeadership(client, "scheduler", () => Promise.reject(oops))).rejects.toBe(oops);

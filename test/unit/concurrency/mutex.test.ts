@@ -15,7 +15,7 @@ const getOwner = {
   ...{ sortOrder: "ascend", sortTarget: "create" },
 } as const;
 
-/** Returns once so many stand in the queue. */
+/** Returns once `count` contenders are queued. */
 async function queued(client: Client, count: number): Promise<void> {
   while ((await client.get("jobs/", { prefix: true })).count < count);
 }
@@ -38,7 +38,7 @@ describe("the lock's keys and transactions are etcd's", () => {
     expect(new Mutex(one, Uint8Array.of(0xff, 0)).key.subarray(0, 3)).toEqual(Uint8Array.of(0xff, 0, 0x2f));
   });
 
-  test("to lock, to wait, to look again and to unlock", async () => {
+  test("for lock, wait, recheck and unlock", async () => {
     const { client, asked } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -94,7 +94,7 @@ describe("the lock's keys and transactions are etcd's", () => {
 });
 
 describe("a mutex", () => {
-  test("is held by one at a time, in the order of asking, with rising tokens", async () => {
+  test("has one holder at a time, in request order, with increasing fencing tokens", async () => {
     const { client } = await member();
     const order: number[] = [];
     const tokens: number[] = [];
@@ -118,7 +118,7 @@ describe("a mutex", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(0);
   });
 
-  test("tryLock takes it if it is free, and leaves no place in the queue otherwise", async () => {
+  test("tryLock acquires a free lock, and otherwise leaves no key in the queue", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -130,7 +130,7 @@ describe("a mutex", () => {
     expect(await b.mutex.tryLock()).toBe(true);
   });
 
-  test("a lock with the name of a folder that has data is refused, instead of waiting for ever", async () => {
+  test("rejects a name whose prefix holds other data, instead of waiting forever", async () => {
     const { client } = await member();
     await client.put("jobs/open/1", "mend the roof");
     const { session, mutex } = await contender(client);
@@ -154,7 +154,7 @@ describe("a mutex", () => {
     expect(await failure(a.mutex.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
   });
 
-  test("the same session enters again at once, and stays in when that was cut short", async () => {
+  test("is reentrant for the same session, which keeps it if the second call is cancelled", async () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
     await mutex.lock();
@@ -166,7 +166,7 @@ describe("a mutex", () => {
     expect((await client.get(mutex.key)).kvs[0]?.createRevision).toBe(token);
   });
 
-  test("of two mutexes of one session, the one that gives up leaves the other its place", async () => {
+  test("when two mutexes share a session, one giving up keeps the other's queue position", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -174,7 +174,7 @@ describe("a mutex", () => {
     await a.mutex.lock();
     const waiting = b.mutex.lock();
     await queued(client, 2);
-    // Cut short before it has an answer, and while it waits.
+    // Cancelled once before the response, and once while waiting.
     const controller = new AbortController();
     const early = failure(twin.lock({ signal: controller.signal }));
     controller.abort();
@@ -206,7 +206,7 @@ describe("a mutex", () => {
     expect(await failure(b.mutex.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
   });
 
-  test("a wait goes on when what it watched for was compacted", async () => {
+  test("a wait continues when the watched revision was compacted", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -221,7 +221,7 @@ describe("a mutex", () => {
     expect(b.mutex.fencingToken).toBeGreaterThan(0);
   });
 
-  test("unlock tells whether it was held still: not where the lease had ended", async () => {
+  test("unlock reports whether the lock was still held: false after the lease is gone", async () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
     await mutex.lock();
@@ -230,7 +230,7 @@ describe("a mutex", () => {
     expect(await failure(mutex.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
   });
 
-  test("a second wait on the same mutex is refused while the first goes on", async () => {
+  test("rejects a second wait on the same mutex while the first is pending", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -242,8 +242,8 @@ describe("a mutex", () => {
   });
 });
 
-describe("a holder whose lease ends", () => {
-  test("while it waits is told so, and does not hold the lock (etcd's recipe looks too)", async () => {
+describe("a contender that loses its lease", () => {
+  test("while waiting is notified and does not get the lock, as in etcd", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
@@ -256,7 +256,7 @@ describe("a holder whose lease ends", () => {
     expect(b.mutex.fencingToken).toBeUndefined();
   });
 
-  test("before it asks gets no place", async () => {
+  test("before locking is not queued", async () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
     await client.lease.revoke(session.lease);
@@ -265,7 +265,7 @@ describe("a holder whose lease ends", () => {
     expect(await failure(mutex.lock())).toMatchObject({ code: "SESSION_LOST" });
   });
 
-  test("stopped past its TTL: the next one holds the lock, and a late effect of the first does not land", async () => {
+  test("during a pause loses the lock to the next, and its late write is fenced off", async () => {
     const stage = await Stage.open(411);
     const one = await stage.client();
     const two = await stage.client();
@@ -287,13 +287,13 @@ describe("a holder whose lease ends", () => {
     expect(kvs[0]?.text()).toBe("second");
   });
 
-  test("unlock ends when its time is up, also if its session ends before that", async () => {
+  test("unlock fails at its timeout, even if the session expires earlier", async () => {
     const stage = await Stage.open(413);
     const { client } = await stage.client();
     const { mutex, session } = await stage.settle(contender(client, 3));
     await stage.settle(mutex.lock());
     for (const name of stage.cluster.names) stage.world.host(name).pause();
-    // A limit of `undefined` is the default, as everywhere.
+    // A timeout of `undefined` means the default, as everywhere.
     expect(await stage.failure(mutex.unlock({ timeoutMs: undefined }))).toMatchObject({
       code: "DEADLINE_EXCEEDED",
       outcome: "unknown",
@@ -302,7 +302,7 @@ describe("a holder whose lease ends", () => {
     for (const name of stage.cluster.names) stage.world.host(name).resume();
   });
 
-  test("leaders die while contenders wait: every one gets its turn", async () => {
+  test("every waiting contender gets the lock although leaders die", async () => {
     const stage = await Stage.open(412);
     const turns: number[] = [];
     const contenders = [0, 1, 2, 3].map(async (i) => {
@@ -333,7 +333,7 @@ describe("a holder whose lease ends", () => {
     expect(turns.sort()).toEqual([0, 1, 2, 3]);
   });
 
-  test("an unlock that a member has got, but not answered, may have happened, also if the session ends meanwhile", async () => {
+  test("an unlock without a response has an unknown outcome, even if the session expires meanwhile", async () => {
     const stage = await Stage.open(469);
     const { client, host } = await stage.client();
     const { mutex } = await stage.settle(contender(client, 6));

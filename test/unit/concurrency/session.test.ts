@@ -5,7 +5,7 @@ import { Session } from "../../../src/concurrency/session.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("a session", () => {
-  test("takes a lease of 60 seconds unless told otherwise, and ends it with all its keys", async () => {
+  test("grants a lease of 60 seconds by default, and revokes it with all its keys on close", async () => {
     const { client } = await member();
     const session = await Session.open(client);
     expect(session.ttl).toBe(60);
@@ -21,7 +21,7 @@ describe("a session", () => {
     expect(() => session.assertHeld()).toThrow("the session is closed");
   });
 
-  test("goes on with a lease that exists, and says so where it does not", async () => {
+  test("resumes an existing lease, and fails if the lease does not exist", async () => {
     const { client, asked } = await member();
     const { id } = await client.lease.grant(30);
     const session = await Session.open(client, { lease: id });
@@ -31,7 +31,7 @@ describe("a session", () => {
     expect(await failure(Session.open(client, { lease: id }))).toMatchObject({ code: "LEASE_NOT_FOUND" });
   });
 
-  test("orphaned it leaves its keys to the lease", async () => {
+  test("leaves its keys to the lease when orphaned", async () => {
     const { client } = await member();
     const session = await Session.open(client, { ttl: 30 });
     await client.put("a", "1", { lease: session.lease });
@@ -41,7 +41,7 @@ describe("a session", () => {
     expect((await client.lease.timeToLive(session.lease)).grantedTtl).toBe(30);
   });
 
-  test("whose lease was revoked by another is lost", async () => {
+  test("is lost when another client revokes its lease", async () => {
     const { client } = await member();
     await using session = await Session.open(client, { ttl: 2 });
     await client.lease.revoke(session.lease);
@@ -52,7 +52,7 @@ describe("a session", () => {
     });
   });
 
-  test("disposed of where no server answers, it ends without an error; close says what was in the way", async () => {
+  test("is disposed of without an error if no server responds, while close reports the error", async () => {
     const stage = await Stage.open(401);
     const { client } = await stage.client();
     const session = await stage.settle(Session.open(client));
@@ -60,14 +60,14 @@ describe("a session", () => {
     const begunAt = stage.now;
     const closing = session.close();
     expect((await stage.failure(closing)).status).toMatch(/UNAVAILABLE|DEADLINE_EXCEEDED/);
-    // Whoever stops a program kills it if it takes long.
+    // A supervisor kills a process that takes long to shut down.
     expect(stage.now - begunAt).toBeLessThanOrEqual(5_000);
     await stage.settle(session[Symbol.asyncDispose]());
   });
 });
 
-describe("a session through faults", () => {
-  test("outlives its leader, and lost connections", async () => {
+describe("a session under faults", () => {
+  test("survives leader failures and lost connections", async () => {
     const stage = await Stage.open(402);
     const { client } = await stage.client();
     const session = await stage.settle(Session.open(client, { ttl: 5 }));
@@ -84,7 +84,7 @@ describe("a session through faults", () => {
     await stage.settle(session.close());
   });
 
-  test("ends exactly at its deadline when nobody answers", async () => {
+  test("expires exactly at its deadline when no member responds", async () => {
     const stage = await Stage.open(403);
     const { client } = await stage.client();
     const session = await stage.settle(Session.open(client, { ttl: 4 }));
@@ -104,7 +104,7 @@ describe("a session through faults", () => {
     expect(() => session.assertHeld()).toThrow(StoreError);
   });
 
-  test("of a process that was stopped past its deadline ends in its first turn, and assertHeld knows before", async () => {
+  test("expires in the first event loop iteration after a pause past its deadline, and assertHeld knows earlier", async () => {
     const stage = await Stage.open(404);
     const { client, host } = await stage.client();
     const session = await stage.settle(Session.open(client, { ttl: 3 }));
@@ -132,12 +132,12 @@ describe("a session through faults", () => {
       turns += 1;
       await stage.world.step();
     }
-    // All that was held is let through in one turn, at one moment.
+    // Everything that was held back runs in one iteration, at the same instant.
     expect(stage.now).toBe(resumedAt);
     expect(await heard).toBeLessThanOrEqual(2);
   });
 
-  test("a lease given by its id keeps its bits, negative ones too", async () => {
+  test("preserves the bits of a given lease id, even a negative one", async () => {
     const { client } = await member();
     const id = leaseId(-5n);
     await client.lease.grant(30, { id });

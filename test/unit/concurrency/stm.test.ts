@@ -7,7 +7,7 @@ import { failure, member } from "../../support/lock-member.ts";
 
 const LEVELS: readonly Isolation[] = ["SerializableSnapshot", "Serializable", "RepeatableReads", "ReadCommitted"];
 
-/** The compares of the commits that a client asked for, as text. */
+/** The compares of the commits that a client sent, as text. */
 function compares(asked: readonly { readonly kind: string }[]): string[] {
   return asked
     .filter((request): request is TxnRequest => request.kind === "txn")
@@ -58,13 +58,13 @@ describe("an stm commits with etcd's compares", () => {
     expect(reads).toEqual([get("a", options), get("b", { serializable: true, ...later })]);
   });
 
-  test("without a read nothing is compared but that the written keys are of some revision", async () => {
+  test("without a read, the compares on written keys accept any revision", async () => {
     const { client, asked } = await member();
     await stm(client, (tx) => tx.put("a", "1"));
     expect(compares(asked())).toEqual([`mod(a) less ${Number.MAX_SAFE_INTEGER}`]);
   });
 
-  test("only levels that snapshot read again in the commit that fails", async () => {
+  test("only snapshot isolation levels reread in the failing commit", async () => {
     for (const isolation of LEVELS) {
       const { client, asked } = await member();
       await stm(client, async (tx) => tx.put("b", (await tx.getText("a")) ?? ""), { isolation });
@@ -75,7 +75,7 @@ describe("an stm commits with etcd's compares", () => {
 });
 
 describe("an stm", () => {
-  test("is done again when somebody came between, with what the failed commit read", async () => {
+  test("is retried after a conflict, with the values that the failed commit read", async () => {
     const { client, asked } = await member();
     await client.put("a", "1");
     const seen: string[] = [];
@@ -89,7 +89,7 @@ describe("an stm", () => {
     });
     expect([attempts, result, seen]).toEqual([2, "5", ["1", "5"]]);
     expect((await client.get("a")).kvs[0]?.text()).toBe("6");
-    // read, the other's put, the commit that fails and reads, the commit
+    // The read, the other client's put, the commit that fails and rereads, and the final commit.
     expect(
       asked()
         .slice(before, -1)
@@ -112,7 +112,7 @@ describe("an stm", () => {
     expect((await client.get("", { prefix: true })).kvs.map((kv) => [kv.keyText(), kv.text()])).toEqual([["a", "2"]]);
   });
 
-  test("reads several keys at once where they are named before", async () => {
+  test("prefetches several keys in one request", async () => {
     const { client, asked } = await member();
     await client.put("a", "1");
     const before = asked().length;
@@ -120,7 +120,7 @@ describe("an stm", () => {
     expect(asked().slice(before)).toHaveLength(2);
   });
 
-  test("an error of the function ends it and nothing is written", async () => {
+  test("writes nothing if the function throws", async () => {
     const { client } = await member();
     const oops = new Error("oops");
     await expect(
@@ -132,7 +132,7 @@ describe("an stm", () => {
     expect((await client.get("a")).header.revision).toBe(1);
   });
 
-  test("a snapshot that was compacted away is taken anew", async () => {
+  test("takes a new snapshot if the old one was compacted", async () => {
     const { client } = await member();
     await client.put("a", "1");
     await client.put("b", "1");
@@ -149,7 +149,7 @@ describe("an stm", () => {
   });
 
   const cases: readonly (readonly [Isolation, string])[] = [
-    // Each reads the one and writes the other, from 0 and 0: one after the other they end as 1 and 2.
+    // Each transaction reads one key and writes the other, starting from 0 and 0. A serial order gives 1 and 2.
     ["SerializableSnapshot", "12"],
     ["Serializable", "12"],
     ["RepeatableReads", "12"],
@@ -178,7 +178,7 @@ describe("an stm", () => {
     expect(kvs.map((kv) => kv.text()).join("")).toBe(expected);
   });
 
-  test("money moved by many at once neither appears nor vanishes", async () => {
+  test("concurrent transfers preserve the total balance", async () => {
     const { client } = await member();
     for (let i = 0; i < 4; i++) await client.put(`account/${i}`, "100");
     const move = async (task: number, to: Client): Promise<void> => {
@@ -198,7 +198,7 @@ describe("an stm", () => {
     expect(kvs.reduce((sum, kv) => sum + Number(kv.text()), 0)).toBe(400);
   });
 
-  test("bytes that the function changes are its own", async () => {
+  test("gives the function its own copy of the bytes", async () => {
     const { client } = await member();
     await client.put("a", "old");
     const { result } = await stm(client, async (tx) => {
@@ -210,7 +210,7 @@ describe("an stm", () => {
     expect(result).toEqual(["old", "new"]);
   });
 
-  test("a commit without a result may have met a conflict, so nobody is told that it wrote", async () => {
+  test("does not report a commit without a result as applied, since it may have conflicted", async () => {
     const { client } = await member();
     const big = "x".repeat(1_500_000);
     const keys = Array.from({ length: 24 }, (_, i) => `big/${i}`);
@@ -223,7 +223,7 @@ describe("an stm", () => {
     expect(await client.getText("sum")).toBeUndefined();
   });
 
-  test("ends by its signal, and what is done after its end is refused", async () => {
+  test("is cancelled by its signal, and rejects later operations", async () => {
     const { client } = await member();
     const controller = new AbortController();
     const ending = stm(

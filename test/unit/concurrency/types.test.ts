@@ -1,4 +1,4 @@
-/** What the compiler promises to whoever uses the API. Nothing runs here: `npm run typecheck` is the test. */
+/** Type tests of the API. Nothing runs here: `npm run typecheck` is the test. */
 import * as v from "valibot";
 import { expectTypeOf, test } from "vitest";
 import {
@@ -26,11 +26,11 @@ test("a ConfigWatcher is typed by its schema", () => {
   expectTypeOf(open).returns.resolves.toEqualTypeOf<ConfigWatcher<Flags>>();
   expectTypeOf<ConfigWatcher<Flags>["current"]>().toEqualTypeOf<Flags | undefined>();
   expectTypeOf<ConfigWatcher<Flags>["updates"]>().returns.toEqualTypeOf<AsyncIterableIterator<ConfigUpdate<Flags>>>();
-  // What goes in may differ from what comes out.
+  // The schema's input type may differ from its output type.
   expectTypeOf(schema).toExtend<StandardSchemaV1<unknown, Flags>>();
 });
 
-test("or by its function, synchronous or not", () => {
+test("a ConfigWatcher is typed by its sync or async function", () => {
   const one = () => Watcher.open(client, "n", (value: unknown) => Number(value));
   const two = () => Watcher.open(client, "n", async (value: unknown) => String(value));
   expectTypeOf(one).returns.resolves.toEqualTypeOf<ConfigWatcher<number>>();
@@ -41,7 +41,7 @@ test("or by its function, synchronous or not", () => {
   void (() => Watcher.open(client, "n", {}));
 });
 
-test("an update is told apart by its kind", () => {
+test("an update is discriminated by its kind", () => {
   type Update = ConfigUpdate<number>;
   expectTypeOf<Extract<Update, { kind: "value" }>["value"]>().toEqualTypeOf<number>();
   expectTypeOf<Extract<Update, { kind: "invalid" }>["error"]>().toEqualTypeOf<StoreError>();
@@ -66,7 +66,7 @@ test("a txn's results are typed by its operations, branch by branch", () => {
   expectTypeOf<Else[0]["kind"]>().toEqualTypeOf<"delete">();
 });
 
-test("tokens, conditions and results of recipes", () => {
+test("types of fencing tokens, conditions and results of the concurrency primitives", () => {
   expectTypeOf<Mutex["fencingToken"]>().toEqualTypeOf<Revision | undefined>();
   expectTypeOf<ReturnType<Mutex["isOwner"]>>().toEqualTypeOf<Compare>();
   expectTypeOf<ReturnType<Election["isLeader"]>>().toEqualTypeOf<ReturnType<Mutex["isOwner"]>>();

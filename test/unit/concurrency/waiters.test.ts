@@ -14,7 +14,7 @@ import { failure, Stage } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
 import { services } from "../../support/queue-services.ts";
 
-/** A lock that is held, and a session that waits for it in vain until `abort`. */
+/** A held lock, and a session that waits for it until `abort`. */
 async function waiting() {
   const node = await openNode();
   const client = node.client();
@@ -28,9 +28,9 @@ async function waiting() {
   return { client, holder, session, mutex, abort, given };
 }
 
-test("what another process of the lease has taken over, a caller that gives up does not take away", async () => {
+test("a caller that gives up does not delete a key that another process of the lease has taken over", async () => {
   const { client, holder, session, mutex, abort, given } = await waiting();
-  // The member's service knows nothing of the callers in this client.
+  // The member's lock service does not know the callers in this client.
   const taken = services(client).lock("q", { lease: session.lease });
   while ((await client.get(mutex.key)).kvs[0]?.version === 1);
   abort.abort();
@@ -40,7 +40,7 @@ test("what another process of the lease has taken over, a caller that gives up d
   expect((await taken).key).toEqual(mutex.key);
 });
 
-test("a place that was there before its caller came is given back with it, unless it has the turn", async () => {
+test("a caller that gives up also deletes a preexisting queue key, unless that key holds the lock", async () => {
   const { client, holder, session, mutex, abort, given } = await waiting();
   const lease = (await client.lease.grant(60)).id;
   // As an earlier process left it.
@@ -59,7 +59,7 @@ test("a place that was there before its caller came is given back with it, unles
   expect((await client.get(mutex.key)).count).toBe(1);
 });
 
-test("a candidate that resigns while it waits hears that it stands no more", async () => {
+test("a candidate that resigns while waiting fails its campaign", async () => {
   const node = await openNode();
   const client = node.client();
   await using one = await Session.open(client);
@@ -69,14 +69,14 @@ test("a candidate that resigns while it waits hears that it stands no more", asy
   const election = new Election(two, "e");
   const campaign = failure(election.campaign("two"));
   while ((await client.get(election.key)).count === 0);
-  // It knows of its place with the answer that comes after this one.
+  // It learns its position from the response that follows this one.
   await client.get("x");
   expect(await election.resign()).toBe(true);
   expect(await campaign).toMatchObject({ code: "ELECTION_NOT_LEADER", outcome: "rejected" });
 });
 
 test.each(["lock", "election"] as const)(
-  "after an outage, a caller that has given up leaves the %s that another process of the lease has got",
+  "after an outage, a caller that gave up does not release the %s that another process of the lease acquired",
   async (kind) => {
     const stage = await Stage.open(465);
     const [one, two] = [await stage.client(), await stage.client()];
@@ -92,7 +92,7 @@ test.each(["lock", "election"] as const)(
     for (const name of stage.cluster.names) network.cut(one.host.name, name);
     abort.abort();
     await stage.settle(enter(other, "two"));
-    // The client repeats its request after 5 seconds, and finds the key of the other process.
+    // The client retries its request after 5 seconds, and finds the key of the other process.
     await stage.world.runFor(8_000);
     for (const name of stage.cluster.names) network.heal(one.host.name, name);
     expect(await stage.settle(given)).toMatchObject({ code: "CANCELLED" });
@@ -101,7 +101,7 @@ test.each(["lock", "election"] as const)(
   },
 );
 
-/** Enters a queue. The first answer is lost, and the caller gives up before the second one arrives. */
+/** Enters a queue. The first response is lost, and the caller gives up before the second one arrives. */
 async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: boolean): Promise<void> {
   const repeating = { clock: new NodeClock(), isRetryable: () => true, backoffMs: () => 1 };
   const abort = new AbortController();
@@ -137,7 +137,7 @@ describe.each(["lock", "election"] as const)("a caller that gives up while it en
     expect((await client.get(queueKey.key)).count).toBe(0);
   });
 
-  test("does not take away what an earlier call of the lease has got", async () => {
+  test("does not release what an earlier call of the lease acquired", async () => {
     const node = await openNode();
     const client = node.client();
     const lease = (await client.lease.grant(60)).id;

@@ -1,4 +1,4 @@
-/** What every `Disk` does. */
+/** The conformance suite for `Disk`. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { equalBytes } from "../../../src/base/bytes.ts";
 import type { Database, Disk } from "../../../src/platform/disk.ts";
@@ -28,7 +28,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       disk = create();
     });
 
-    test("a database keeps what a batch wrote, across closing", async () => {
+    test("a database keeps a written batch across close and reopen", async () => {
       const first = await disk.openDatabase("a/b", { create: true });
       await first.batch([put(1, 10), put(2, 20)], { sync: true });
       await first.batch([put(3, 30), del(1)], { sync: false });
@@ -42,7 +42,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await again.close();
     });
 
-    test("keys and values may be empty values and any bytes", async () => {
+    test("keys and values may be any bytes, and values may be empty", async () => {
       const database = await disk.openDatabase("d", { create: true });
       const key = bytes(0, 255, 128, 0);
       await database.batch([{ kind: "put", key, value: bytes() }], { sync: true });
@@ -54,7 +54,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
-    test("what is handed out is a copy that `slice` copies again", async () => {
+    test("a returned value is a copy, and its `slice` copies again", async () => {
       const database = await disk.openDatabase("d", { create: true });
       await database.batch([put(1, 10)], { sync: true });
       const value = database.getSync(bytes(1))!;
@@ -87,7 +87,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
-    test("a snapshot does not see what came later", async () => {
+    test("a snapshot does not see later writes", async () => {
       const database = await disk.openDatabase("d", { create: true });
       await database.batch([put(1, 1), put(2, 2)], { sync: true });
       const snapshot = database.snapshot();
@@ -117,11 +117,11 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
-    test("a writer takes thousands of operations with turns between them, and writes them all at once", async () => {
+    test("a writer takes thousands of operations across event loop iterations, and writes them atomically", async () => {
       const database = await disk.openDatabase("d", { create: true });
       await database.batch([put(7, 7, 7)], { sync: true });
       const writer = database.writer();
-      // The caller's arrays, used again for each.
+      // The caller reuses these arrays for every operation.
       const key = bytes(0, 0);
       const value = bytes(0);
       for (let i = 0; i < 10_000; i++) {
@@ -143,7 +143,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
-    test("what a writer gathered and abandoned, or had not written when its database was closed, never was", async () => {
+    test("a writer's operations are discarded if it is abandoned, or its database closes first", async () => {
       const database = await disk.openDatabase("d", { create: true });
       const abandoned = database.writer();
       abandoned.put(bytes(1), bytes(1));
@@ -157,7 +157,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await again.close();
     });
 
-    test("a database that is not there is missing, one that is there is not made again", async () => {
+    test("opening a missing database fails, and an existing one is not created again", async () => {
       await expect(disk.openDatabase("d", { create: false })).rejects.toMatchObject({
         code: "DISK_FAILED",
         details: { reason: "missing" },
@@ -167,14 +167,14 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await expect(disk.openDatabase("d", { create: true })).rejects.toMatchObject({ code: "DISK_FAILED" });
     });
 
-    test("a database is open once", async () => {
+    test("a database cannot be opened twice", async () => {
       const database = await disk.openDatabase("d", { create: true });
       await expect(disk.openDatabase("d", { create: false })).rejects.toMatchObject({ code: "DATA_DIR_IN_USE" });
       await database.close();
       await (await disk.openDatabase("d", { create: false })).close();
     });
 
-    test("one at a time has the lock, and no list shows it", async () => {
+    test("the lock is exclusive, and not listed", async () => {
       const lock = await disk.lock();
       for (let i = 0; i < 3; i++) await expect(disk.lock()).rejects.toMatchObject({ code: "DATA_DIR_IN_USE" });
       expect(await disk.list("")).toEqual([]);
@@ -185,7 +185,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await (await disk.lock()).close();
     });
 
-    test("a closed database refuses", async () => {
+    test("a closed database rejects operations", async () => {
       const database = await disk.openDatabase("d", { create: true });
       await database.close();
       await database.close();
@@ -193,9 +193,10 @@ export function diskSuite(name: string, create: DiskFactory): void {
       expect(() => database.getSync(bytes(1))).toThrow(/./);
     });
 
-    test("a database that was not opened again is read from its log, in parts", async () => {
+    test("a database that was not reopened can be read piecewise from its log", async () => {
       const database = await disk.openDatabase("d", { create: true, writeBufferBytes: 64 << 20 });
-      // Lengths around a block of LevelDB's log, so that records end before, in and after the head of its next part.
+      // Lengths around the block size of LevelDB's log, so that records end before, in and after the next fragment's
+      // header.
       const lengths = [0, 1, 100, 200_000, ...Array.from({ length: 60 }, (_, i) => 32_768 - 90 + i), 70_000, 5];
       const bytesOf = (i: number): Uint8Array => new Uint8Array(lengths[i]!).map((_, at) => at * 7 + i);
       const keyOf = (i: number): Uint8Array => bytes(0, 0, 0, i);
@@ -227,7 +228,7 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await expect(disk.openLog("e")).rejects.toMatchObject({ code: "DISK_FAILED" });
     });
 
-    test("a file is made with its size, written in place and read back", async () => {
+    test("a file is created with its size, written in place and read back", async () => {
       const file = await disk.openFile("sub/f", { create: true, sizeBytes: 8 });
       expect(await file.read()).toEqual(new Uint8Array(8));
       await file.write(2, bytes(1, 2, 3));

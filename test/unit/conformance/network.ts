@@ -1,4 +1,4 @@
-/** What every `Network` does. */
+/** The conformance suite for `Network`. */
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { Connection, Listener, ListenOptions, Network } from "../../../src/transport/network.ts";
 import { failure } from "../../support/failure.ts";
@@ -7,7 +7,7 @@ interface TestNetwork {
   /** The same network as two processes see it. */
   readonly listening: Network;
   readonly dialling: Network;
-  /** An address whose port is free: listening there takes one. */
+  /** An address without a fixed port: listening on it picks a free one. */
   readonly url: string;
 }
 
@@ -15,7 +15,7 @@ export type NetworkFactory = (options: { readonly backlogBytes?: number }) => Te
 
 const LIMITS = { maxFrameBytes: 2 << 20, timeoutMs: 5_000 };
 
-/** What one connection heard, and a way to wait for it. */
+/** Records what one connection receives, and lets a test wait for it. */
 class Ear {
   readonly connection: Connection;
   readonly frames: Uint8Array[] = [];
@@ -25,7 +25,7 @@ class Ear {
   constructor(connection: Connection) {
     this.connection = connection;
     connection.onFrame = (frame) => {
-      // Not a copy: entries of the log are views of their frame, so nothing may write there again.
+      // Not a copy: log entries are views of their frame, so the frame must never be overwritten.
       this.frames.push(frame);
       this.#wake();
     };
@@ -43,14 +43,14 @@ class Ear {
     }
   }
 
-  /** The reason with which it ended. */
+  /** The close reason. */
   async end(): Promise<string> {
     await this.until(() => this.closes.length > 0);
     return this.closes[0]!;
   }
 }
 
-/** What is under way has its chance to happen. */
+/** Gives pending I/O a chance to complete. */
 async function turns(count = 20): Promise<void> {
   for (let i = 0; i < count; i++) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -120,7 +120,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(copies).toEqual([Uint8Array.of(1, 2, 3)]);
     });
 
-    test("what the listening side sends at once is not lost", async () => {
+    test("frames that the listening side sends immediately are not lost", async () => {
       const listener = await listen({
         onConnection: (connection) => {
           for (let i = 0; i < 10; i++) connection.send(Uint8Array.of(i));
@@ -134,7 +134,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       }
     });
 
-    test("the address tells the real port, which nobody else can take", async () => {
+    test("the listener's URL has the real port, which no other listener can take", async () => {
       const listener = await listen();
       expect(listener.url).toMatch(/^wss?:\/\/[^:]+:[1-9]\d*$/);
       const error = await failure(listen({ url: listener.url }));
@@ -155,7 +155,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       },
     );
 
-    test("dialling what is no address is BAD_CONFIG, what nobody listens on UNAVAILABLE", async () => {
+    test("dialling an invalid address is BAD_CONFIG, and one without a listener is UNAVAILABLE", async () => {
       expect((await failure(net.dialling.dial("nonsense", LIMITS))).code).toBe("BAD_CONFIG");
       const listener = await listen();
       await listener.close();
@@ -172,21 +172,24 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       await accepted[0]!.until(() => accepted[0]!.frames.length === 1);
     });
 
-    test.each(["dialling", "listening"])("the %s side closes: both hear the reason once, later", async (side) => {
-      const { here, there } = await pair();
-      const [closing, other] = side === "dialling" ? [here, there] : [there, here];
-      closing.connection.close("CODE: enough");
-      expect(closing.closes).toEqual([]);
-      closing.connection.close("again");
-      closing.connection.send(Uint8Array.of(1));
-      expect(await other.end()).toBe("CODE: enough");
-      expect(await closing.end()).toBe("CODE: enough");
-      other.connection.close("late");
-      other.connection.send(Uint8Array.of(1));
-      await turns();
-      expect(closing.closes.length + other.closes.length).toBe(2);
-      expect(closing.frames.length + other.frames.length).toBe(0);
-    });
+    test.each(["dialling", "listening"])(
+      "when the %s side closes, both sides get the reason once, asynchronously",
+      async (side) => {
+        const { here, there } = await pair();
+        const [closing, other] = side === "dialling" ? [here, there] : [there, here];
+        closing.connection.close("CODE: enough");
+        expect(closing.closes).toEqual([]);
+        closing.connection.close("again");
+        closing.connection.send(Uint8Array.of(1));
+        expect(await other.end()).toBe("CODE: enough");
+        expect(await closing.end()).toBe("CODE: enough");
+        other.connection.close("late");
+        other.connection.send(Uint8Array.of(1));
+        await turns();
+        expect(closing.closes.length + other.closes.length).toBe(2);
+        expect(closing.frames.length + other.frames.length).toBe(0);
+      },
+    );
 
     test("what was sent before the close arrives before it", async () => {
       const { here, there } = await pair();
@@ -205,7 +208,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(here.frames).toEqual([]);
     });
 
-    test("a reason is cut to 120 bytes at the end of a character", async () => {
+    test("a close reason is truncated to 120 bytes at a character boundary", async () => {
       const { here, there } = await pair();
       here.connection.close(`${"x".repeat(119)}€ and more`);
       expect(await there.end()).toBe("x".repeat(119));
@@ -215,7 +218,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(await accepted.at(-1)!.end()).toBe("€".repeat(40));
     });
 
-    test("a frame above the limit ends its connection only, whichever side it comes from", async () => {
+    test("an oversized frame from either side closes only its connection", async () => {
       const { here, there, listener } = await pair();
       const well = new Ear(await net.dialling.dial(listener.url, LIMITS));
       const small = new Ear(await net.dialling.dial(listener.url, { ...LIMITS, maxFrameBytes: 100 }));
@@ -233,7 +236,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(well.closes).toEqual([]);
     });
 
-    test("a handler that throws ends its connection only", async () => {
+    test("a handler that throws closes only its connection", async () => {
       const { here, there, listener } = await pair();
       const well = new Ear(await net.dialling.dial(listener.url, LIMITS));
       await turns(1);
@@ -246,7 +249,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       await accepted[1]!.until(() => accepted[1]!.frames.length === 1);
     });
 
-    test("a listener that fails at a connection ends that connection only", async () => {
+    test("an exception in onConnection closes only that connection", async () => {
       let count = 0;
       const listener = await listen({
         onConnection: (connection) => {
@@ -262,7 +265,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       await accepted[0]!.until(() => accepted[0]!.frames.length === 1);
     });
 
-    test("closing a listener ends what it accepted and refuses more, safe to call twice", async () => {
+    test("closing a listener closes its connections, rejects new ones, and is idempotent", async () => {
       const { here, there, listener } = await pair();
       await Promise.all([listener.close(), listener.close()]);
       await here.end();
@@ -271,7 +274,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       await listener.close();
     });
 
-    test("bufferedBytes counts what waits and falls to zero", async () => {
+    test("bufferedBytes counts queued bytes and falls to zero", async () => {
       const { here, there } = await pair();
       expect(here.connection.bufferedBytes).toBe(0);
       for (let i = 0; i < 20; i++) here.connection.send(new Uint8Array(1 << 20));
@@ -281,7 +284,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(here.connection.bufferedBytes).toBe(0);
     });
 
-    test("a backlog beyond the bound ends the connection", async () => {
+    test("a backlog above the limit closes the connection", async () => {
       net = create({ backlogBytes: 1 << 20 });
       const { here } = await pair();
       let sent = 0;
@@ -293,7 +296,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       expect(await here.end()).toContain("are queued for sending");
     });
 
-    test("says where the other side is", async () => {
+    test("reports the remote address", async () => {
       const { here, there, listener } = await pair();
       expect(here.connection.remote).toBe(listener.url);
       expect(there.connection.remote).not.toBe("");

@@ -1,4 +1,4 @@
-/** What the state backend and the snapshot's way from one to another do, on any disk. */
+/** The conformance suite for the state backend and for snapshot transfer, on any disk. */
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/crc32.ts";
@@ -35,7 +35,7 @@ async function chunksOf(state: StateBackend, session = SESSION, acceptsBlocks = 
   return chunks;
 }
 
-/** The same stream with other records, as a member with a fault of its own might send it. */
+/** The same stream with modified records, as a faulty member might send it. */
 function rechunked(chunks: readonly Uint8Array[], change: (records: Uint8Array[]) => Uint8Array[]): Uint8Array[] {
   const stream = Buffer.concat(chunks.slice(0, -1).map((chunk) => chunk.subarray(24)));
   const records: Uint8Array[] = [];
@@ -69,7 +69,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
     async function open(generation = 1): Promise<StateBackend> {
       const backend = await StateBackend.open({ disk, generation, checksum });
       opened.add(backend);
-      // Damage, which some tests cause, is found by their own scan.
+      // Some tests cause corruption. Their own scan detects it.
       await backend.scan(() => {}).catch(() => {});
       return backend;
     }
@@ -99,7 +99,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       opened.clear();
     });
 
-    /** Changes what LevelDB holds behind the backend's back. */
+    /** Modifies LevelDB directly, bypassing the backend. */
     async function tamper(key: Uint8Array, change: (stored: Uint8Array) => Uint8Array | undefined): Promise<void> {
       await state.close();
       const database = await disk.openDatabase("state-1", { create: false });
@@ -108,7 +108,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await database.close();
     }
 
-    test("begins as it was created", async () => {
+    test("starts with its initial state", async () => {
       expect([state.appliedIndex, state.appliedTerm, state.generation]).toEqual([5, 1, 1]);
       expect(await scan(state)).toEqual(
         new Map([
@@ -119,10 +119,10 @@ export function stateSuite(name: string, create: DiskFactory): void {
       expect(state.read(lease(9))).toBeUndefined();
     });
 
-    test("knows how many bytes its records take, through every change and restart", async () => {
+    test("tracks the size of its records across changes and restarts", async () => {
       const bytesOf = async (): Promise<number> => {
         let bytes = 0;
-        // The checksum that each is stored with.
+        // Each record is stored with a 4-byte checksum.
         await state.scan((key, value) => {
           bytes += key.length + value.length + 4;
         });
@@ -133,7 +133,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       state.write(lease(2), text("two"));
       state.write(lease(2), text("twice"));
       expect(state.recordBytes).toBe(before + 2 + 4 + 5);
-      // What is overwritten or deleted counts until it is flushed.
+      // Overwritten and deleted records count until the flush.
       state.write(lease(1), text("longer than first"));
       drop(state, 1, "r1");
       writeRevision(state, 2, text("gone before it was flushed"));
@@ -152,7 +152,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       expect(state.recordBytes).toBe(flushed);
     });
 
-    test("reads what was written at once, keeps what was flushed, forgets the rest", async () => {
+    test("reads its own writes, persists flushed ones, and loses the rest on restart", async () => {
       state.write(lease(2), text("two"));
       state.write(lease(1), text("new"));
       drop(state, 1, "r1");
@@ -180,8 +180,8 @@ export function stateSuite(name: string, create: DiskFactory): void {
       );
     });
 
-    test(`revisions read as they were written, dropped and flushed, wherever they are now (seed ${seed})`, async () => {
-      // So that it knows what its records take.
+    test(`revisions match a model across writes, drops and flushes (seed ${seed})`, async () => {
+      // The scan initializes the size of the records.
       await state.scan(() => {});
       const random = prng(seed);
       const model = new Map<number, string>([[1, "r1"]]);
@@ -191,7 +191,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         for (let main = 0; main <= next; main++) {
           const record = payloadIn(state.readRevision(main, 0));
           const found = record && Buffer.from(record).toString();
-          // A cache need not be searched for what is dropped: until a restart it may be answered, but as it was.
+          // Dropped revisions need not be evicted from the cache. Until a restart they may be returned, but unchanged.
           if (gone.has(main)) expect([undefined, gone.get(main)], `dropped revision ${main}`).toContain(found);
           else expect(found, `revision ${main}`).toBe(model.get(main));
         }
@@ -228,7 +228,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       }
     });
 
-    test("what is written during a flush belongs to the next", async () => {
+    test("a write during a flush goes into the next flush", async () => {
       state.write(lease(1), text("in"));
       const flushed = state.flush(at(6, 1));
       state.write(lease(1), text("after"));
@@ -246,7 +246,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       expect(await scan(state)).toEqual(new Map([["0201", "after"]]));
     });
 
-    test("values belong to whoever reads them", async () => {
+    test("each read returns its own copy", async () => {
       state.write(lease(1), text("mine"));
       for (let round = 0; round < 3; round++) {
         state.read(lease(1))!.fill(0);
@@ -256,7 +256,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       }
     });
 
-    test("a flush says the index even if nothing else changed, and asks for order", async () => {
+    test("a flush persists the index even without other changes, and rejects a lower index", async () => {
       await state.flush(at(9, 3));
       await state.flush(at(9, 3));
       expect((await reopen()).appliedIndex).toBe(9);
@@ -272,7 +272,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await first;
     });
 
-    test("keys outside the machine's spaces are refused", () => {
+    test("rejects keys outside the state machine's key spaces", () => {
       expect(() => state.write(META_KEY, text("x"))).toThrow("state");
       expect(() => state.delete(new Uint8Array(0))).toThrow("state");
     });
@@ -296,7 +296,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       ["a record that is gone", lease(1), () => undefined],
       ["a revision that is gone", revisionKey(1), () => undefined],
       ["an older value of a record, whole", lease(1), () => sealRecord(lease(1), text("older"), checksum)],
-    ] as const)("the scan notices %s, at every start", async (_what, key, change) => {
+    ] as const)("the scan detects %s at every start", async (_what, key, change) => {
       await tamper(key, change);
       for (let start = 0; start < 2; start++) {
         state = await open();
@@ -305,7 +305,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       }
     });
 
-    test("the scan notices a record too many, and one that moved to another key", async () => {
+    test("the scan detects an extra record, and one moved to another key", async () => {
       await tamper(lease(1), (stored) => stored);
       const database = await disk.openDatabase("state-1", { create: false });
       await database.batch([{ kind: "put", key: lease(8), value: sealRecord(lease(8), text("x"), checksum) }], {
@@ -330,7 +330,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await expect(scan(state)).rejects.toMatchObject({ code: "STATE_CORRUPT" });
     });
 
-    test("a read, a snapshot's read, a stream and a flush notice a wrong byte", async () => {
+    test("a read, a snapshot read, a stream and a flush each detect a corrupt byte", async () => {
       await tamper(lease(1), (stored) => Uint8Array.from(stored, (b, i) => (i === 5 ? b ^ 1 : b)));
       state = await open();
       expect(() => state.read(lease(1))).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
@@ -340,11 +340,11 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await expect(chunksOf(state)).rejects.toMatchObject({ code: "STATE_CORRUPT" });
       state.write(lease(1), text("over it"));
       await expect(state.flush(at(6, 1))).rejects.toMatchObject({ code: "STATE_CORRUPT" });
-      // What reached the disk is not known: nothing more is written.
+      // The state on disk is unknown, so nothing more is written.
       await expect(state.flush(at(7, 1))).rejects.toMatchObject({ code: "STATE_CORRUPT" });
     });
 
-    test("a damaged or missing record of its own, or no database, is STATE_CORRUPT; a newer one is refused by name", async () => {
+    test("a corrupt or missing meta record, or no database, is STATE_CORRUPT; a newer version has its own error", async () => {
       await tamper(META_KEY, (stored) => Uint8Array.from(stored, (b, i) => (i === 9 ? b ^ 1 : b)));
       await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
       await tamper(META_KEY, (stored) => {
@@ -389,14 +389,14 @@ export function stateSuite(name: string, create: DiskFactory): void {
         }
       }
 
-      /** Several chunks, and a record that spans some. */
+      /** Writes enough for several chunks, with one record that spans several. */
       async function fill(): Promise<void> {
         for (let i = 2; i < 400; i++) writeRevision(state, i, text(`${i} `.repeat(200)));
         state.write(lease(7), new Uint8Array(200_000).fill(7));
         await state.flush(at(400, 2));
       }
 
-      test("shows the state as of its beginning, whatever is flushed later", async () => {
+      test("is a point-in-time view, whatever is flushed later", async () => {
         state.write(lease(1), text("second"));
         const before = state.snapshot();
         const flushing = state.flush(at(6, 1));
@@ -416,7 +416,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         }
       });
 
-      test.each([false, true])("arrives whole: records, place, sums (blocks: %s)", async (acceptsBlocks) => {
+      test.each([false, true])("transfers records, position and checksums (blocks: %s)", async (acceptsBlocks) => {
         await fill();
         drop(state, 50, "50 ".repeat(200));
         await state.flush(at(400, 2));
@@ -426,7 +426,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         const copy = await receive(chunks);
         expect([copy.generation, copy.appliedIndex, copy.appliedTerm]).toEqual([2, 400, 2]);
         expect(await scan(copy)).toEqual(await scan(state));
-        // It goes on as the original would: the tally came along.
+        // The copy continues like the original, because the keyspace checksum was transferred too.
         writeRevision(copy, 401, text("next"));
         drop(copy, 3, "3 ".repeat(200));
         await copy.flush(at(401, 2));
@@ -435,7 +435,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       });
 
       test.each([false, true])(
-        "shows its records as they arrive, as a scan shows them later, and knows their bytes (blocks: %s)",
+        "reports arriving records as a later scan does, and tracks their size (blocks: %s)",
         async (acceptsBlocks) => {
           await fill();
           const shown = new Map<string, string>();
@@ -449,17 +449,17 @@ export function stateSuite(name: string, create: DiskFactory): void {
         },
       );
 
-      test("keeps the order of blocks that travel whole and blocks that are packed again", async () => {
+      test("keeps the order of blocks sent whole and blocks that are repacked", async () => {
         await fill();
         drop(state, 50, "50 ".repeat(200));
         await state.flush(at(400, 2));
         const copy = await receive(await chunksOf(state, SESSION, true));
-        // No scan before: it would find the blocks anew.
+        // Do not scan first, because a scan would rediscover the blocks.
         const mains = Array.from({ length: 398 }, (_, i) => i + 2);
         expect(mains.filter((main) => copy.readRevision(main, 0) === undefined)).toEqual([50]);
       });
 
-      test("an unflushed write does not travel", async () => {
+      test("does not include unflushed writes", async () => {
         state.write(lease(2), text("later"));
         expect((await scan(await receive(await chunksOf(state)))).has("0202")).toBe(false);
       });
@@ -476,12 +476,12 @@ export function stateSuite(name: string, create: DiskFactory): void {
         ],
         ["with a chunk cut short", ([a, ...rest]) => [a!.subarray(0, 9), ...rest]],
         ["that is empty", () => []],
-      ])("%s is refused, and leaves nothing behind", async (_what, change) => {
+      ])("%s is rejected, and leaves nothing behind", async (_what, change) => {
         await fill();
         await expect(receive(change(await chunksOf(state)))).rejects.toMatchObject({ code: "INVALID_REQUEST" });
       });
 
-      test("a chunk of another session is refused, another place too", async () => {
+      test("rejects a chunk of another session, index or term", async () => {
         const chunks = await chunksOf(state);
         await expect(receive(chunks, { session: 5 })).rejects.toMatchObject({ code: "INVALID_REQUEST" });
         await expect(receive(chunks, { index: 6 })).rejects.toMatchObject({ code: "INVALID_REQUEST" });
@@ -489,7 +489,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         await receive(chunks);
       });
 
-      test("a chunk of a newer version is refused by name", async () => {
+      test("rejects a chunk of a newer version with a specific error", async () => {
         const [first] = await chunksOf(state);
         const newer = first!.slice();
         newer[4] = 2;
@@ -497,7 +497,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         await expect(receive([newer])).rejects.toMatchObject({ code: "FORMAT_TOO_NEW" });
       });
 
-      test("a state whose records do not add up is not sent", async () => {
+      test("is not sent if the records do not match the state's checksum", async () => {
         await state.close();
         const database = await disk.openDatabase("state-1", { create: false });
         await database.batch([{ kind: "put", key: lease(8), value: sealRecord(lease(8), text("x"), checksum) }], {
@@ -515,7 +515,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
           "corrupt",
           ([a, ...rest]: Uint8Array[]) => [a!.map((byte, i) => (i === a!.length - 1 ? byte ^ 1 : byte)), ...rest],
         ],
-      ] as const)("records that are %s are refused, though each chunk is whole", async (_what, change) => {
+      ] as const)("records that are %s are rejected, although each chunk is valid", async (_what, change) => {
         const chunks = await chunksOf(state);
         const whole = await receive(rechunked(chunks, (records) => records));
         expect(whole.appliedIndex).toBe(5);
@@ -524,11 +524,11 @@ export function stateSuite(name: string, create: DiskFactory): void {
         await expect(receive(rechunked(chunks, change))).rejects.toMatchObject({ code: "INVALID_REQUEST" });
       });
 
-      test("what an earlier attempt left is cleared away, what is open is left alone", async () => {
+      test("removes the leftovers of an earlier attempt, but not an open database", async () => {
         const chunks = await chunksOf(state);
         const half = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(5, 1), checksum });
         await half.chunk((await chunksOf(state, 1))[0]!);
-        // It was never aborted, and its database is not open any more: as after a crash.
+        // Like after a crash: the attempt was never cleaned up, and its database is no longer open.
         await half.abort();
         await disk.makeDirectory("state-3");
         await disk.makeDirectory("state-2.part.new");

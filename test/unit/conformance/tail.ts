@@ -1,4 +1,4 @@
-/** What the file `tail` does, on any disk. */
+/** The conformance suite for the WAL's `tail` file, on any disk. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { crc32 } from "../../../src/base/crc32.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
@@ -32,13 +32,13 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await file.close();
     }
 
-    /** The number in each slot, as the bytes say. */
+    /** The record number in each slot, read from the raw bytes. */
     async function slots(): Promise<number[]> {
       const view = new DataView((await read()).slice().buffer);
       return [view.getUint32(12), view.getUint32(PAGE + 12)];
     }
 
-    test("names the newest mark, across closing", async () => {
+    test("returns the newest mark after reopening", async () => {
       for (let number = 2; number <= 4; number++) {
         const { tail, mark: found } = await open();
         expect(found).toEqual(mark(number - 1));
@@ -50,7 +50,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await tail.close();
     });
 
-    test("two pages; every write goes to one slot until a sync makes them change places", async () => {
+    test("has two pages, and writes go to one slot until a sync swaps them", async () => {
       const { tail } = await open();
       expect((await read()).length).toBe(2 * PAGE);
       for (const number of [2, 3, 4]) {
@@ -58,7 +58,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
         expect(await slots()).toEqual([1, number]);
       }
       await tail.sync();
-      // Nothing new: a second sync must not give up the slot that was synced.
+      // Without a new write, a second sync must not give up the synced slot.
       await tail.sync();
       for (const number of [5, 6]) {
         await tail.write(mark(number));
@@ -70,7 +70,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await tail.close();
     });
 
-    test("writes and syncs that overlap take their turns", async () => {
+    test("serializes concurrent writes and syncs", async () => {
       const { tail } = await open();
       await Promise.all([tail.write(mark(2)), tail.sync(), tail.write(mark(3)), tail.sync(), tail.write(mark(4))]);
       expect(await slots()).toEqual([3, 4]);
@@ -80,7 +80,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await again.tail.close();
     });
 
-    test("one damaged slot leaves the other to speak", async () => {
+    test("falls back to the other slot if one is corrupt", async () => {
       const { tail } = await open();
       await tail.write(mark(2));
       await tail.sync();
@@ -89,7 +89,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await overwrite(9, Uint8Array.of(1));
       const again = await open();
       expect(again.mark).toEqual(mark(2));
-      // The one slot that speaks is not the one written next.
+      // The next write must not overwrite the only valid slot.
       await again.tail.write(mark(4));
       expect(await slots()).toEqual([4, 2]);
       await again.tail.close();
@@ -102,7 +102,7 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await expect(open()).rejects.toMatchObject({ code: "WAL_CORRUPT" });
     });
 
-    test("a slot of a newer version is refused by name, whatever the other says", async () => {
+    test("rejects a slot of a newer version with a specific error, whatever the other slot holds", async () => {
       const { tail } = await open();
       await tail.write(mark(2));
       await tail.close();

@@ -1,4 +1,4 @@
-/** What the write-ahead log does, on any disk: it is opened through the directory that it stands in. */
+/** The conformance suite for the write-ahead log, on any disk. The WAL is opened through its data directory. */
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { memberId } from "../../../src/base/ids.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
@@ -84,7 +84,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         await tail.close();
         return mark.number;
       };
-      await wal.syncTail(); // the start has written a record too
+      await wal.syncTail(); // Startup has written a record too.
       const before = await named();
       for (let term = 1; term <= 5; term++) await wal.append(batch(hard(term, 0)));
       expect(await named()).toBeGreaterThanOrEqual(before + 4);
@@ -129,7 +129,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       expect((await open()).recovered.hardState).toEqual(hard(7, 0, 0xa2n));
     });
 
-    test("entries replace what they overwrite, and a cut takes what is above it", async () => {
+    test("entries replace those they overwrite, and a truncation removes the suffix", async () => {
       const { wal } = await open();
       await wal.append(batch(hard(1, 0), { entries: entries(1, 6, 1, "old") }));
       await wal.append(batch(hard(2, 0), { entries: entries(4, 5, 2, "new"), truncateFrom: at(4, 0).index }));
@@ -142,13 +142,13 @@ export function walSuite(name: string, create: DiskFactory): void {
       expect((await open()).recovered.entries).toEqual(entries(1, 2, 3, "third"));
     });
 
-    test("releases with the next record", async () => {
+    test("persists a compaction with the next record", async () => {
       const { wal, state } = await open();
       for (let index = 1; index <= 20; index++)
         await wal.append(batch(hard(1, index - 1), { entries: entries(index, index, 1) }));
       await state.flush(at(15, 1));
       wal.compact(at(12, 1));
-      // Lower ones say nothing.
+      // A lower index is ignored.
       wal.compact(at(9, 1));
       await wal.append(batch(hard(1, 20)));
       expect((await records()).newest.compacted).toEqual(at(12, 1));
@@ -163,7 +163,7 @@ export function walSuite(name: string, create: DiskFactory): void {
     describe("in segments of a few records", () => {
       const SMALL = 600;
 
-      /** Appends from entry `from` on until there are so many segments. The last entry. */
+      /** Appends from entry `from` until there are `count` segments. Returns the last index. */
       async function fill(count: number, from = 1): Promise<number> {
         let last = from - 1;
         while ((await segments()).length < count) {
@@ -173,7 +173,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         return last;
       }
 
-      test("all records are found, in their order, in segment after segment", async () => {
+      test("recovers all records in order across segments", async () => {
         await open(SMALL);
         const last = await fill(4);
         expect((await open(SMALL)).recovered.entries).toEqual(entries(1, last, 1));
@@ -181,9 +181,9 @@ export function walSuite(name: string, create: DiskFactory): void {
         expect((await open()).recovered.entries).toEqual(entries(1, end, 1));
       });
 
-      test("a segment goes as soon as none of its records is needed, and not before", async () => {
+      test("deletes a segment as soon as none of its records is needed, and not before", async () => {
         const { state } = await open(SMALL);
-        // As every start does. Until the values in use are counted, no segment goes.
+        // Every startup scans. No segment is deleted until the live values are counted.
         await state.scan(() => {});
         const middle = await fill(4);
         const last = await fill(6, middle + 1);
@@ -202,7 +202,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         });
       });
 
-      test("a missing segment is damage, wherever it was", async () => {
+      test("a missing segment is corruption, at any position", async () => {
         await open(SMALL);
         const last = await fill(5);
         await dir!.close();
@@ -215,7 +215,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         expect((await open()).recovered.entries).toEqual(entries(1, last, 1));
       });
 
-      test("what a crash left of segments on their way in or out is removed", async () => {
+      test("removes half-created and half-deleted segments left by a crash", async () => {
         await disk.makeDirectory("wal/1.new");
         await (await disk.openDatabase("wal/7.gone", { create: true })).close();
         await open();
@@ -225,7 +225,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       });
     });
 
-    test("a release in the middle of a record keeps the record", async () => {
+    test("a compaction in the middle of a record keeps the record", async () => {
       const { wal, state } = await open();
       await wal.append(batch(hard(1, 0), { entries: entries(1, 10, 1) }));
       await state.flush(at(10, 1));
@@ -241,7 +241,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       expect((await open()).recovered).toMatchObject({ base: at(10, 1), entries: entries(11, 12, 2) });
     });
 
-    test("notes about members outlive the records that brought them", async () => {
+    test("seen members survive the compaction of the records that added them", async () => {
       const { wal, state } = await open();
       await wal.append(batch(hard(1, 0)), { seenMembers: [memberId(2n), memberId(3n)] });
       await wal.append(batch(hard(1, 0)), { seenMembers: [memberId(3n)] });
@@ -256,7 +256,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       }
     });
 
-    test("one append at a time; after closing none", async () => {
+    test("allows one append at a time, and none after close", async () => {
       const { wal } = await open();
       const first = wal.append(batch(hard(1, 0)));
       expect(() => wal.append(batch(hard(1, 0)))).toThrow("W4");
@@ -271,7 +271,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       ["entries that leave a gap", batch(hard(2, 0), { entries: entries(5, 5, 2) }), "W3"],
       ["terms of entries that fall", batch(hard(2, 0), { entries: [entry(4, 2), entry(5, 1)] }), "V4"],
       ["a snapshot without its state", batch(hard(2, 9), { install: { ...at(9, 2), conf } }), "N10"],
-    ])("refuses %s, and everything after it", async (_what, wrong, rule) => {
+    ])("rejects %s, and all later appends", async (_what, wrong, rule) => {
       const { wal } = await open();
       await wal.append(batch(hard(2, 0), { entries: entries(1, 3, 2) }));
       await expect(wal.append(wrong)).rejects.toMatchObject({ name: "InvariantError", rule });
@@ -279,14 +279,14 @@ export function walSuite(name: string, create: DiskFactory): void {
       expect((await open()).recovered).toMatchObject({ hardState: hard(2, 0), entries: entries(1, 3, 2) });
     });
 
-    describe("opening refuses", () => {
+    describe("opening rejects", () => {
       beforeEach(async () => {
         const { wal } = await open();
         for (let index = 1; index <= 6; index++)
           await wal.append(batch(hard(1, 0), { entries: entries(index, index, 1) }));
       });
 
-      /** Twice: the first refusal must not have done away with the evidence. */
+      /** Opens twice, because the first failure must not destroy the evidence. */
       async function refused(code: string, what: RegExp): Promise<void> {
         for (let start = 0; start < 2; start++) {
           await expect(openDataDir(disk, { checksum })).rejects.toMatchObject({
@@ -301,12 +301,12 @@ export function walSuite(name: string, create: DiskFactory): void {
         await refused("WAL_CORRUPT", /record 5 is missing/);
       });
 
-      test("a missing newest record, which only tail remembers", async () => {
+      test("a missing last record, which only tail knows of", async () => {
         await rewrite(async (numbers) => [[numbers.at(-1)!, undefined]]);
         await refused("WAL_CORRUPT", /ends at record 7, but record 8 was written/);
       });
 
-      test("a wrong byte", async () => {
+      test("a corrupt byte", async () => {
         await records();
         const bytes = await stored(4);
         bytes[30]! ^= 1;
@@ -314,7 +314,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         await refused("WAL_CORRUPT", /record 4: its checksum/);
       });
 
-      test("a record that was written behind another one, though it is whole", async () => {
+      test("a valid record that is chained to a different predecessor", async () => {
         await records();
         const known = decodeRecord(recordKey(5), await stored(5), checksum);
         if (known.kind !== "record") throw new Error(known.kind);
@@ -323,7 +323,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         await refused("WAL_CORRUPT", /was written after another record/);
       });
 
-      test("another newest record than the one that tail names", async () => {
+      test("a last record that differs from the one in tail", async () => {
         await records();
         const known = decodeRecord(recordKey(8), await stored(8), checksum);
         if (known.kind !== "record") throw new Error(known.kind);
@@ -373,7 +373,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         }
       });
 
-      test("a record of a newer version, by name", async () => {
+      test("a record of a newer version, with a specific error", async () => {
         await records();
         const last = decodeRecord(recordKey(8), await stored(8), checksum);
         if (last.kind !== "record") throw new Error(last.kind);
@@ -384,7 +384,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         await refused("FORMAT_TOO_NEW", /format 2, this version supports up to 1/);
       });
 
-      test("a key that is no record's", async () => {
+      test("a key that is not a record key", async () => {
         await records();
         const database = await disk.openDatabase("wal/1", { create: false });
         await database.batch(
@@ -422,7 +422,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       });
     });
 
-    test("records that are not needed may be there or not", async () => {
+    test("obsolete records may be present or absent", async () => {
       const { wal, state } = await open();
       for (let index = 1; index <= 9; index++)
         await wal.append(batch(hard(1, 0), { entries: entries(index, index, 1) }));
@@ -437,7 +437,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       expect((await open()).recovered).toMatchObject({ base: at(6, 1), entries: entries(7, 9, 1) });
     });
 
-    test("times its writes where it has a clock", async () => {
+    test("measures write latency if it has a clock", async () => {
       const times: number[] = [];
       let now = 0;
       const clock = {

@@ -1,4 +1,4 @@
-/** The table of findings, with planted figures; and the alerts for Prometheus, which must say the same. */
+/** The health checks against synthetic stats, and the Prometheus alerts, which must match them. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { memberId } from "../../../src/base/ids.ts";
@@ -68,7 +68,7 @@ function verdicts(members: readonly MemberStats[]): (boolean | undefined)[] {
   return members.map(({ member }) => agreeingQuorum(member.id, members, voters)?.isSame);
 }
 
-/** Each trouble: the members that have it, the sentence and the command. */
+/** For each health issue: members that have it, its text and its suggested command. */
 const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], text: string, command: string]>> = {
   ClusterDown: [[], "no member of the cluster responds", "systemctl start quorate"],
   NoLeader: [
@@ -185,14 +185,14 @@ const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], 
   ],
 };
 
-test("nothing is found on a healthy cluster, nor on a single member without limits", () => {
+test("reports nothing on a healthy cluster, or on a single member without limits", () => {
   expect(checkHealth([member(1), member(2), member(3)])).toEqual([]);
   const none = { quotaBackendBytes: 0, indexQuotaBytes: 0, maxFds: 0, diskBytes: 0, diskFreeBytes: 0 };
   const alone = { ...HEALTHY, ...none, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 };
   expect(checkHealth([member(1, { now: alone, peers: [] })])).toEqual([]);
 });
 
-test.each(Object.entries(PLANTED))("%s is found, alone, with a command", (id, [members, text, command]) => {
+test.each(Object.entries(PLANTED))("%s is reported alone, with a command", (id, [members, text, command]) => {
   expect(checkHealth(members)).toMatchObject([{ id, text, command }]);
   expect(checkHealth(members)).toHaveLength(1);
 });
@@ -203,7 +203,7 @@ test("a release candidate is older than its release", () => {
   expect(checkHealth(versions.map((version, i) => member(i + 1, { version })))).toMatchObject([{ text }]);
 });
 
-test("of two builds of a release, the one that was started last is the newer one", () => {
+test("the build started last is the newer of two builds of one release", () => {
   const started = (i: number, version: string, startedAt: number): MemberStats =>
     member(i, { version, now: { ...HEALTHY, startedAt } });
   const found = checkHealth([started(1, "1.2.0+b", 1), started(2, "1.2.0+a", 2), started(3, "1.2.0+b", 0)]);
@@ -214,7 +214,7 @@ test("of two builds of a release, the one that was started last is the newer one
   });
 });
 
-test("on a cluster on one machine, which systemd does not run, no command needs systemd", () => {
+test("no command needs systemd on a single-machine cluster that systemd does not run", () => {
   const local = (one: MemberStats, i: number): MemberStats => ({
     ...one,
     member: { ...one.member, clientUrls: [`ws://127.0.0.1:${7400 + 2 * i}`], peerUrls: [`ws://[::1]:${7401 + 2 * i}`] },
@@ -227,7 +227,7 @@ test("on a cluster on one machine, which systemd does not run, no command needs 
   expect(commands).toContain("quorate cluster");
 });
 
-test("members that are never at the same entry compare their data at an older one", () => {
+test("members that are never at the same index compare state hashes at an older one", () => {
   const busy = (i: number, checkpointHash: number) =>
     member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, checkpointIndex: 8_192, checkpointHash } });
   expect(checkHealth([busy(1, 5), busy(2, 5), busy(3, 5)])).toEqual([]);
@@ -269,7 +269,7 @@ test("a learner's hash does not count against a voter, but a quorum's counts aga
   expect(differs.map(({ member }) => member)).not.toContain("n1");
 });
 
-test("a member that writes fast is not behind because it answered earlier", () => {
+test("a member with fast writes is not reported as lagging because it responded earlier", () => {
   expect(checkHealth(with3({ revision: 90_000 - 6_000 + 5_000 }))).toEqual([]);
   const [first, second] = [member(1), member(2)];
   const fast = { ...HEALTHY, revision: 200_000, revisionMinuteAgo: 100_000 };
@@ -277,12 +277,12 @@ test("a member that writes fast is not behind because it answered earlier", () =
   expect(checkHealth([{ ...first, now: fast }, { ...second, now: moments }, member(3, { now: fast })])).toEqual([]);
 });
 
-test("the disk is not blamed for an event loop that is late", () => {
+test("event loop lag is not blamed on the disk", () => {
   const found = checkHealth(with3({ eventLoopLagUs: 120_000, medianFsyncP99Us: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);
 });
 
-test("one slow write is no trend, and neither is a minute's", () => {
+test("one slow write is not a trend, and neither is one slow minute", () => {
   const samples = (count: number, more: Partial<Sample>): Sample[] =>
     Array.from({ length: count }, () => ({ ...SAMPLE, ...more }));
   const slow = { fsyncP99Us: 300_000 };
@@ -298,14 +298,14 @@ test("one slow write is no trend, and neither is a minute's", () => {
   expect(trendsOf({ ...SAMPLE, leaderChanges: 0 }, samples(1, { leaderChanges: 3 })).leaderChanges1h).toBe(3);
 });
 
-test("if most members do not answer, nobody can write, although the last leader still leads", () => {
+test("reports NoLeader if a quorum does not respond, although the last leader still leads", () => {
   const found = checkHealth([member(1), member(2, silent), member(3, silent)]);
   expect(found.map(({ id }) => id)).toEqual(["NoLeader", "MemberDown", "MemberDown"]);
   const learner = { ...member(4), member: { ...member(4).member, isLearner: true } };
   expect(checkHealth([member(1), member(2), member(3, silent), learner]).map(({ id }) => id)).toEqual(["MemberDown"]);
 });
 
-test("each finding that Prometheus can see has its alert, with the same limit, sentence and advice", () => {
+test("each health check that Prometheus can see has an alert with the same threshold, text and advice", () => {
   const rules = readFileSync("deploy/prometheus/alerts.yml", "utf8").split("- alert: Quorate").slice(1);
   const alerts = rules.map((rule) => {
     const field = (name: string): string => new RegExp(`^ *${name}: (.*)$`, "m").exec(rule)?.[1] ?? "";

@@ -1,11 +1,14 @@
-/** Troubles planted in a simulated cluster that no alert can see, or that only a process has, and none at all. The others are in test/e2e/deploy/alerts.test.ts. */
+/**
+ * Health checks on a simulated cluster: with injected faults that no alert can see or that only a process has, and with
+ * no fault. The other faults are in test/e2e/deploy/alerts.test.ts.
+ */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { Cluster } from "../../support/scrapes.ts";
 
-test("each trouble is found, and the log of the leader says when it begins and when it ends", async () => {
+test("detects each fault, and the leader logs when it starts and when it is resolved", async () => {
   const cluster = new Cluster();
   const { world } = cluster;
   const lines: string[] = [];
@@ -48,7 +51,7 @@ test("a healthy cluster under load raises nothing for ten minutes", async () => 
   for (let second = 0; second < 600; second++) {
     for (let i = 0; i < 5; i++) cluster.put(`k${(5 * second + i) % 500}`, i === 0 ? 20_000 : 100);
     if (second % 3 === 0) cluster.ask({ kind: "leaseKeepAlive", id: lease });
-    // Large changes at once: a folder that goes, and a compaction.
+    // Bulk changes: a range deletion and a compaction.
     if (second % 60 === 30) cluster.ask({ kind: "deleteRange", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l") });
     if (second % 120 === 90) cluster.ask({ kind: "compact", revision: 4 * second });
     await world.runFor(1_000);

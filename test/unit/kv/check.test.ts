@@ -17,7 +17,7 @@ const put = (key: string, more: Partial<PutRequest> = {}): PutRequest => ({
 const version = (key: string): Compare => ({ key: bytes(key), result: "equal", target: "version", version: 0 });
 const times = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i));
 
-/** What callers without types can send. */
+/** Bypasses the types, as a JavaScript caller can. */
 function wrong<T>(value: unknown): T {
   return value as T;
 }
@@ -33,7 +33,7 @@ function codeOf(check: () => void): ErrorCode | "ok" {
   }
 }
 
-describe("each refusal has etcd's status and text", () => {
+describe("each rejection has etcd's status and message", () => {
   const long = times(129, (i) => put(`k${i}`));
   const cases: readonly (readonly [string, () => void, string, string])[] = [
     [
@@ -106,7 +106,7 @@ describe("checkRange", () => {
       }
     }
   });
-  test("the key is looked at before the sort options", () => {
+  test("checks the key before the sort options", () => {
     expect(codeOf(() => checkRange(range({ key: NONE, sortOrder: wrong(9) })))).toBe("EMPTY_KEY");
   });
 });
@@ -150,7 +150,7 @@ describe("checkTxn: the order of checks", () => {
   });
 });
 
-describe("checkTxn: how many operations", () => {
+describe("checkTxn: operation limits", () => {
   const puts = (count: number, prefix = ""): RequestOp[] => times(count, (i) => put(`${prefix}${i}`));
   const cases: readonly (readonly [string, TxnRequest, ErrorCode | "ok"])[] = [
     [
@@ -217,7 +217,7 @@ describe("checkTxn: how many operations", () => {
   });
 });
 
-describe("checkTxn: one key, one change", () => {
+describe("checkTxn: duplicate keys", () => {
   const no = "DUPLICATE_KEY";
   const cases: readonly (readonly [string, RequestOp[], ErrorCode | "ok"])[] = [
     ["two puts of different keys", [put("a"), put("b")], "ok"],
@@ -256,11 +256,11 @@ describe("checkTxn: one key, one change", () => {
     expect(codeOf(() => checkTxn(txn(ops), 128))).toBe(expected);
     expect(codeOf(() => checkTxn(txn([], ops), 128))).toBe(expected);
   });
-  test("the two branches never meet", () => {
+  test("the two branches do not conflict", () => {
     expect(codeOf(() => checkTxn(txn([put("a")], [put("a"), del("b")]), 128))).toBe("ok");
   });
   test("a wide and deep transaction is checked in little time", () => {
-    // 36 floors, each with deletes of its own, above 16,384 puts: within what a request of 1.5 MiB can hold.
+    // 36 levels, each with its own deletes, above 16,384 puts. This fits into a request of 1.5 MiB.
     let leaf = 0;
     const tree = (floors: number): RequestOp[] =>
       floors === 0

@@ -15,7 +15,7 @@ const compact = (member: Member, revision: number): object => answer(() => membe
 const all = (member: Member, revision = 0): object =>
   answer(() => member.ask({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision }));
 
-/** The records of the store as "key@revision", with a † behind tombstones. */
+/** The store's records as "key@revision", with a † after tombstones. */
 function stored(member: Member): string[] {
   const found: [number, string][] = [];
   for (const [name, value] of member.state.records) {
@@ -42,7 +42,7 @@ function example(): Member {
 }
 
 describe("compact", () => {
-  test("the errors, and where they begin", () => {
+  test("fails at the right revision boundaries", () => {
     const member = example();
     expect(compact(member, 10)).toEqual({ error: "FUTURE_REVISION" });
     expect(compact(member, -1)).toEqual({ error: "COMPACTED" });
@@ -59,7 +59,7 @@ describe("compact", () => {
     expect(member.machine.compactRevision).toBe(9);
   });
 
-  test("COMPACTED says the compact revision", () => {
+  test("COMPACTED includes the compact revision", () => {
     const member = example();
     compact(member, 4);
     expect(() => member.ask({ kind: "compact", revision: 4 })).toThrow(
@@ -67,7 +67,7 @@ describe("compact", () => {
     );
   });
 
-  test("holds for reads at once, before anything is dropped", () => {
+  test("takes effect for reads at once, before anything is dropped", () => {
     const member = example();
     const at5 = all(member, 5);
     compact(member, 5);
@@ -76,14 +76,14 @@ describe("compact", () => {
     expect(member.machine.compactionPending).toBe(true);
   });
 
-  test("makes no revision", () => {
+  test("creates no revision", () => {
     const member = example();
     compact(member, 5);
     expect(put(member, "n")).toMatchObject({ revision: 10 });
   });
 });
 
-describe("what dropping leaves", () => {
+describe("records that remain", () => {
   test.each([
     [2, "x@2 k@3 k@4 k@5† k@6 x@7 y@8 y@9†"],
     [3, "x@2 k@3 k@4 k@5† k@6 x@7 y@8 y@9†"],
@@ -101,13 +101,13 @@ describe("what dropping leaves", () => {
     member.dropAll();
     expect(stored(member).join(" ")).toBe(expected);
     expect(Array.from({ length: 10 - revision }, (_, i) => all(member, revision + i))).toEqual(readable);
-    // Restarted, the same.
+    // A restart gives the same result.
     member.reload();
     expect(Array.from({ length: 10 - revision }, (_, i) => all(member, revision + i))).toEqual(readable);
     expect(all(member, revision - 1)).toEqual({ error: "COMPACTED" });
   });
 
-  test("the boundary's tombstone goes with the next compaction, and its key with it", () => {
+  test("the next compaction removes the tombstone at the boundary, and its key", () => {
     const member = example();
     compact(member, 9);
     member.dropAll();
@@ -119,7 +119,7 @@ describe("what dropping leaves", () => {
     expect(show(member.ask({ kind: "range", key: bytes("y") }))).toMatchObject({ kvs: [{ create: 11, version: 1 }] });
   });
 
-  test("the revision never goes back, though the record that carried it is dropped", () => {
+  test("the revision never decreases, although its record is dropped", () => {
     const member = new Member();
     put(member, "k");
     del(member, "k");
@@ -135,7 +135,7 @@ describe("what dropping leaves", () => {
 });
 
 describe("dropping", () => {
-  test("can be broken off and restarted after any step, and ends the same", () => {
+  test("can be interrupted and restarted after any step, with the same result", () => {
     const whole = example();
     compact(whole, 9);
     whole.dropAll();
@@ -169,7 +169,7 @@ describe("dropping", () => {
       expect(before - after.length).toBeLessThanOrEqual(300);
       before = after.length;
       expect(after).toEqual(all.slice(all.length - after.length));
-      // Half-way, the key reads as ever, and may be written.
+      // Halfway through, the key reads as before and can be written.
       if (steps++ === 3) {
         put(member, "k", "meanwhile");
         all.push("k@3003");
@@ -186,21 +186,21 @@ describe("dropping", () => {
     });
   });
 
-  test("waits for a read that holds a revision, as far as that needs it", () => {
+  test("waits for a read that pins a revision, but only for the records it needs", () => {
     const member = example();
     const at4 = all(member, 4);
     const read = member.machine.startRange({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision: 4 });
     read.step(1);
     compact(member, 9);
     for (let i = 0; i < 20; i++) expect(member.machine.compactStep(100)).toBe(false);
-    // Everything below 4 that 4 does not need is gone already.
+    // All records below revision 4 that a read at 4 does not need are already gone.
     expect(stored(member).join(" ")).toBe("x@2 k@4 k@5† k@6 x@7 y@8 y@9†");
     expect(show(read.step(1_000)!)).toEqual(at4);
     member.dropAll();
     expect(stored(member).join(" ")).toBe("k@6 x@7 y@9†");
   });
 
-  test("covers compactions that arrive while it goes on", () => {
+  test("includes compactions that arrive while it runs", () => {
     const member = example();
     compact(member, 4);
     member.machine.compactStep(1);
@@ -209,7 +209,7 @@ describe("dropping", () => {
     expect(stored(member).join(" ")).toBe("k@6 x@7 y@9†");
   });
 
-  test("forgets keys of which nothing is left", () => {
+  test("removes keys without records from the index", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     const state = new MemoryState();
     for (const [sub, name, gone] of [
@@ -231,7 +231,7 @@ describe("dropping", () => {
     expect(compactor.step(1_000)).toBe(true);
     const left = keys.page(bytes(""), undefined, 10).map((key) => text(keys.nameOf(key)));
     expect([left, keys.size, finished, compactor.finished]).toEqual([["b", "c"], 2, [4], 4]);
-    // Both of "a"; the first of "b", whose tombstone stands at 4 itself.
+    // Drops both records of "a", and the first of "b", whose tombstone is at revision 4 itself.
     expect([2, 3, 4].map((main) => state.readRevision(main, 0) !== undefined)).toEqual([false, false, true]);
   });
 

@@ -10,14 +10,14 @@ import { bytes } from "../../support/state.ts";
 const seed = testSeed();
 const ENOUGH = 1 << 20;
 
-describe("DroppedKeys", () => {
+describe("CompactedTombstones", () => {
   const span = (key: string, end?: string) => spanOf(bytes(key), end === undefined ? undefined : bytes(end));
   const noneSince = (dropped: CompactedTombstones, from: number, key: string, end?: string): boolean | undefined => {
     const budget = { left: 0 };
     return runSlice(dropped.noneSince(span(key, end), from, budget), budget, ENOUGH);
   };
 
-  test("knows each key's last deletion, and nothing of what lies before its time", () => {
+  test("knows each key's last deletion, and nothing before its first revision", () => {
     const dropped = new CompactedTombstones(ENOUGH, 4);
     dropped.add("a", 6);
     dropped.add("a", 8);
@@ -27,7 +27,7 @@ describe("DroppedKeys", () => {
     expect([4, 5].map((from) => noneSince(dropped, from, "b", "c"))).toEqual([false, true]);
   });
 
-  test("forgets the oldest when it is full, and then cannot tell of any key", () => {
+  test("evicts the oldest when full, and then cannot vouch for any key", () => {
     const dropped = new CompactedTombstones(3 * 101, -1);
     for (const [key, deletedAt] of [
       ["a", 3],
@@ -43,8 +43,8 @@ describe("DroppedKeys", () => {
   });
 });
 
-describe("whether nothing happened to a range in what is compacted", () => {
-  test(`is told as the full history has it, or not at all, whatever happens meanwhile (seed ${seed})`, () => {
+describe("whether a range was unchanged in the compacted revisions", () => {
+  test(`matches the full history or is unknown, under concurrent changes (seed ${seed})`, () => {
     const counts = { quiet: 0, changed: 0, unknown: 0 };
     for (let run = 0; run < 60; run++) runOnce(prng(seed + run), counts);
     for (const [what, count] of Object.entries(counts)) expect(count, what).toBeGreaterThan(20);

@@ -1,4 +1,4 @@
-/** etcd's hash, held to what etcd itself answers and to the definition. The model holds it to random programs. */
+/** Checks HashKV against etcd's own responses and against the definition. The model checks it on random programs. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { concatBytes } from "../../../src/base/bytes.ts";
@@ -39,7 +39,7 @@ function program(): Member {
 }
 
 describe("hashKv", () => {
-  test("answers what etcd answers after the same requests", () => {
+  test("matches etcd after the same requests", () => {
     // Taken from `etcdctl endpoint hashkv --rev N` against etcd 3.4.23.
     const expected = [2587454935, 1827592406, 2069675932, 1125682900, 2613649842, 3936083111];
     const member = program();
@@ -48,7 +48,7 @@ describe("hashKv", () => {
     expect(hashAt(new Member())).toBe(1084519789);
   });
 
-  test("answers what etcd answers after compactions, one of them exactly at a delete", () => {
+  test("matches etcd after compactions, one of them exactly at a delete", () => {
     const member = program();
     member.ask({ kind: "compact", revision: 5 });
     expect([hashAt(member), hashAt(member, 6)]).toEqual([1852644381, 3604948674]);
@@ -56,7 +56,7 @@ describe("hashKv", () => {
     expect([hashAt(member), hashAt(member, 7)]).toEqual([1852644381, 1852644381]);
   });
 
-  test("answers what etcd answers where nothing is alive: what the compaction kept counts, its tombstone does not", () => {
+  test("matches etcd without live keys: records kept by the compaction count, its tombstone does not", () => {
     const member = new Member();
     put(member, "a", "1");
     put(member, "b", "2");
@@ -68,7 +68,7 @@ describe("hashKv", () => {
     expect(hashAt(member)).toBe(1762963974);
   });
 
-  test(`of few keys that come and go is what the definition says (seed ${seed})`, () => {
+  test(`matches the definition for a few keys that are created and deleted (seed ${seed})`, () => {
     const key = fc.constantFrom("a", "b").map(bytes);
     const step: fc.Arbitrary<Request> = fc.oneof(
       fc.record({ kind: fc.constant("put" as const), key, value: fc.constant(bytes("v")) }),
@@ -90,7 +90,7 @@ describe("hashKv", () => {
     );
   });
 
-  test("does not show how far the dropping got", () => {
+  test("is independent of the compaction's progress", () => {
     for (const compacted of [2, 3, 4, 5, 6, 7]) {
       const member = program();
       member.ask({ kind: "compact", revision: compacted });
@@ -116,7 +116,7 @@ describe("hashKv", () => {
     expect(hashAt(member)).toBe(slowCrc32c(Uint8Array.from([...bytes("key"), ...record])));
   });
 
-  test("says what it hashed", () => {
+  test("reports the revisions it hashed", () => {
     const member = program();
     expect(member.ask({ kind: "hashKv" })).toMatchObject({ revision: 7, compactRevision: -1, hashRevision: 7 });
     member.ask({ kind: "compact", revision: 4 });
@@ -127,7 +127,7 @@ describe("hashKv", () => {
     });
   });
 
-  test("refuses what is compacted or not there yet, but not the compact revision itself", () => {
+  test("rejects compacted and future revisions, but not the compact revision itself", () => {
     const member = program();
     member.ask({ kind: "compact", revision: 4 });
     expect(answer(() => member.ask({ kind: "hashKv", revision: 3 }))).toEqual({ error: "COMPACTED" });
@@ -135,7 +135,7 @@ describe("hashKv", () => {
     expect(answer(() => member.ask({ kind: "hashKv", revision: 4 }))).toMatchObject({ hashRevision: 4 });
   });
 
-  test("a hash under way is not disturbed by writes and compactions", () => {
+  test("a hash in progress is unaffected by writes and compactions", () => {
     const member = program();
     const expected = hashAt(member);
     const read = member.machine.startHashKv(0);
@@ -151,7 +151,7 @@ describe("hashKv", () => {
 });
 
 describe("recordKey", () => {
-  test("is main, underscore, sub, and a t behind a tombstone", () => {
+  test("is main, underscore and sub, with a trailing t for a tombstone", () => {
     expect([...recordKey(0x1_0000_0002, 3, false)]).toEqual([0, 0, 0, 1, 0, 0, 0, 2, 0x5f, 0, 0, 0, 0, 0, 0, 0, 3]);
     expect([...recordKey(7, 0, true)]).toEqual([0, 0, 0, 0, 0, 0, 0, 7, 0x5f, 0, 0, 0, 0, 0, 0, 0, 0, 0x74]);
   });
@@ -167,7 +167,7 @@ describe("partsOf", () => {
     value: bytes(""),
     lease: NO_LEASE,
   };
-  test("leaves out what is empty and writes varints", () => {
+  test("omits empty fields and writes varints", () => {
     expect([...encodeKeyValue(kv)]).toEqual([
       ...[0x0a, 1, 0x6b, 0x10, 0xac, 0x02],
       ...[0x18, 0x80, 0x80, 0x80, 0x80, 0x80, 0x20, 0x20, 1],
@@ -179,7 +179,7 @@ describe("partsOf", () => {
     expect([...positive!.subarray(plain)]).toEqual([0x30, 0xcd, 0xd2, 0x01]);
     expect([...negative!.subarray(plain)]).toEqual([0x30, 0xfe, ...Array<number>(8).fill(0xff), 0x01]);
   });
-  test("of a tombstone holds the key alone", () => {
+  test("encodes only the key of a tombstone", () => {
     const tombstone = { ...kv, createRevision: revision(0), version: 0 };
     expect([...encodeKeyValue(tombstone)]).toEqual([0x0a, 1, 0x6b]);
   });

@@ -14,7 +14,7 @@ const kv = (key: string, at: number): KeyValue => ({
   lease: NO_LEASE,
 });
 
-/** A record of this file: the key, padded with zeros. */
+/** A fake record: the key, padded with zeros. */
 const record = (key: string, size = 0): Uint8Array => bytes(key.padEnd(size, "\0"));
 const historyOf = (budget: number): ChangeHistory =>
   new ChangeHistory(budget, 2, (at, kept) => kv(text(bytesOf(kept)).replaceAll("\0", ""), at));
@@ -24,7 +24,7 @@ const keysAt = (history: ChangeHistory, at: number): string[] | undefined => {
   return changes === undefined ? undefined : Array.from(changes, ({ key }) => text(key));
 };
 
-/** Publishes `count` revisions of one change each; returns what one weighs. */
+/** Publishes `count` revisions of one change each. Returns the size of one. */
 function fill(history: ChangeHistory, from: number, count: number, size = 0): number {
   const before = history.bytes;
   for (let at = from; at < from + count; at++) {
@@ -34,8 +34,8 @@ function fill(history: ChangeHistory, from: number, count: number, size = 0): nu
   return (history.bytes - before) / count;
 }
 
-describe("History", () => {
-  test("tells each revision's changes, in their order, and nothing of others", () => {
+describe("ChangeHistory", () => {
+  test("returns each revision's changes in order, and nothing for other revisions", () => {
     const history = historyOf(1 << 20);
     history.stage(record("b"));
     history.stage(record("a"));
@@ -48,7 +48,7 @@ describe("History", () => {
     expect(history.changesAt(4)).toBeUndefined();
   });
 
-  test("what is staged is not told before it is published", () => {
+  test("staged changes are invisible until published", () => {
     const history = historyOf(1 << 20);
     history.stage(record("a"));
     expect(history.changesAt(2)).toBeUndefined();
@@ -68,7 +68,7 @@ describe("History", () => {
     expect(history.changesAt(history.first - 1)).toBeUndefined();
   });
 
-  test("a revision larger than the budget leaves a gap, and the next ones are told again", () => {
+  test("a revision larger than the budget leaves a gap, and later ones are kept again", () => {
     const history = historyOf(2_000);
     fill(history, 2, 2);
     for (let i = 0; i < 50; i++) history.stage(record(`big${i}`, 100));
@@ -81,7 +81,7 @@ describe("History", () => {
     expect(keysAt(history, 6)).toEqual(["k6"]);
   });
 
-  test("of a store holds deletes as events show them: key and revision alone", () => {
+  test("holds a store's deletes as events show them, with only key and revision", () => {
     const member = new Member();
     member.ask({ kind: "put", key: bytes("a"), value: bytes("1") });
     member.ask({ kind: "put", key: bytes("b"), value: bytes("2") });
@@ -89,12 +89,12 @@ describe("History", () => {
     const { history } = member.machine;
     expect(keysAt(history, 4)).toEqual(["a", "b"]);
     expect(history.changesAt(4)!.at(0)).toEqual({ ...kv("a", 4), createRevision: 0, version: 0 });
-    // A read, a refused write and a delete of nothing make no revision, and no history.
+    // A read, a rejected write and a delete of nothing create no revision and no history.
     member.ask({ kind: "deleteRange", key: bytes("zzz") });
     expect(history.changesAt(5)).toBeUndefined();
   });
 
-  test("of a restarted member begins behind what it holds", () => {
+  test("starts after the stored revisions on a restarted member", () => {
     const member = new Member();
     member.ask({ kind: "put", key: bytes("a"), value: bytes("1") });
     member.reload();

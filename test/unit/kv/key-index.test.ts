@@ -38,7 +38,7 @@ function allNames(keys: KeyIndex, page = 7): string[] {
 }
 
 describe("the records of a key", () => {
-  test("are known by their age", () => {
+  test("are indexed by age", () => {
     const { keys, key } = example();
     const records = [0, 1, 2, 3].map((i) => [
       ...[keys.mainOf(key, i), keys.subOf(key, i), keys.createOf(key, i), keys.versionOf(key, i)],
@@ -78,7 +78,7 @@ describe("the records of a key", () => {
     const before = example();
     keys.dropBefore(key, keys.firstKept(key, at));
     expect(mains(keys, key)).toEqual(kept);
-    // What may still be read is read as before.
+    // Revisions that are still readable return the same as before.
     const seen = (one: typeof before, later: number): number | undefined => {
       const record = one.keys.findLive(one.key, later);
       return record < 0 ? undefined : one.keys.mainOf(one.key, record);
@@ -86,7 +86,7 @@ describe("the records of a key", () => {
     for (let later = at; later <= 10; later++) expect(seen({ keys, key }, later)).toBe(seen(before, later));
   });
 
-  test("a compaction above a tombstone that nothing follows keeps nothing", () => {
+  test("a compaction above a final tombstone keeps nothing", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     const key = keys.add(bytes("k"));
     keys.append(key, 5, 0, 5, 1, 20);
@@ -94,7 +94,7 @@ describe("the records of a key", () => {
     expect([6, 7, 8].map((at) => keys.firstKept(key, at))).toEqual([0, 1, keys.countOf(key)]);
   });
 
-  test("several of one revision: the last is what the revision shows", () => {
+  test("the last of several records in one revision is the visible one", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     const key = keys.add(bytes("k"));
     keys.append(key, 5, 0, 5, 1, 20);
@@ -104,7 +104,7 @@ describe("the records of a key", () => {
     expect([5, 6].map((at) => keys.firstKept(key, at))).toEqual([0, 2]);
   });
 
-  test("thousands of them, and counters above 2^32", () => {
+  test("can number thousands, with counters above 2^32", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     const key = keys.add(bytes("k"));
     const base = 2 ** 52;
@@ -121,7 +121,7 @@ describe("the records of a key", () => {
     expect(keys.findRecord(key, base)).toBe(-1);
   });
 
-  test("one out of order is a broken invariant", () => {
+  test("appending one out of order violates an invariant", () => {
     const { keys, key } = example();
     expect(() => keys.append(key, 9, 2, 9, 2, 20)).toThrow(InvariantError);
     expect(() => keys.append(key, 8, 3, 9, 2, 20)).toThrow(InvariantError);
@@ -131,7 +131,7 @@ describe("the records of a key", () => {
 });
 
 describe("KeyIndex", () => {
-  test("long names are compared a few at a time, so that no new key holds the loop", () => {
+  test("compares long names a few at a time, so that no new key blocks the event loop", () => {
     let compared = 0;
     class Counting extends KeyIndex {
       override compareTo(key: number, name: Uint8Array): number {
@@ -171,7 +171,7 @@ describe("KeyIndex", () => {
     }
   });
 
-  test("an empty one", () => {
+  test("an empty index finds nothing", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     expect([keys.size, keys.find(bytes("a")), keys.page(EMPTY, undefined, 10)]).toEqual([0, NO_KEY, []]);
   });
@@ -180,7 +180,7 @@ describe("KeyIndex", () => {
     ["ascending", (i: number) => i],
     ["descending", (i: number) => 5_000 - i],
     ["scattered", (i: number) => (i * 2_654_435_761) % 4_294_967_296],
-  ])("holds thousands of keys, %s, and gives them up", (_name, keyOf) => {
+  ])("holds thousands of keys, %s, and removes them", (_name, keyOf) => {
     const keys = new KeyIndex(Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8));
     const names = Array.from({ length: 5_000 }, (_, i) => String(keyOf(i)).padStart(10, "0"));
     for (const [i, name] of names.entries()) keys.append(keys.add(bytes(name)), i + 1, 0, i + 1, 1, 20);
@@ -188,7 +188,7 @@ describe("KeyIndex", () => {
     expect(allNames(keys, 100)).toEqual([...names].sort());
     expect(names.filter((name) => keys.find(bytes(name)) === NO_KEY)).toEqual([]);
     expect(keys.mainOf(keys.find(bytes(names[1234]!)), 0)).toBe(1235);
-    // Blocks in the middle end, and their names come back.
+    // Empty the blocks in the middle, then add their names again.
     const run = [...names].sort().slice(1_000, 4_000);
     for (const name of run) keys.remove(keys.find(bytes(name)));
     for (const name of run) keys.append(keys.add(bytes(name)), 5_001, 0, 5_001, 1, 20);
@@ -210,7 +210,7 @@ describe("KeyIndex", () => {
     ["of which most begin others", [0x61], 300],
     ["in groups", [...bytes("/registry/web-")], 5],
     ["of all bytes", Array.from({ length: 256 }, (_, i) => i), 3],
-  ])("short and long names %s are in order, whatever was asked and removed meanwhile", (_name, alphabet, longest) => {
+  ])("short and long names %s stay sorted across queries and removals", (_name, alphabet, longest) => {
     const random = prng(longest);
     const keys = new KeyIndex(ZEROS);
     const known = new Set<string>();
@@ -235,7 +235,7 @@ describe("KeyIndex", () => {
     expect(allNames(keys, 1_000)).toEqual(sorted());
   });
 
-  test("memory follows what lives, however often keys are written, and whatever their length", () => {
+  test("memory is proportional to live data, whatever the number of writes and the key length", () => {
     const keys = new KeyIndex(new Uint8Array(8));
     const names = ["short", "l".repeat(3_000), "x".repeat(100_000)].map(bytes);
     let most = 0;
@@ -251,7 +251,7 @@ describe("KeyIndex", () => {
     expect(most).toBeLessThan(8 * 65_536);
   });
 
-  test("keys that are written again and again keep their records, whichever of them move meanwhile", () => {
+  test("frequently rewritten keys keep their records while others are relocated", () => {
     const random = prng(7);
     const keys = new KeyIndex(new Uint8Array(8));
     const numbers = Array.from({ length: 400 }, (_, i) => keys.add(bytes(`key ${i}`)));

@@ -1,4 +1,4 @@
-/** One level of the tree against the obvious slow way: take all keys, cut their names, sort. */
+/** Checks `children` against a naive model: take all keys, truncate their names, sort. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { checkChildren } from "../../../src/kv/validate.ts";
@@ -11,7 +11,7 @@ import { bytes, finishRead, Member, text } from "../../support/state.ts";
 
 const seed = testSeed();
 
-/** Few letters, so that folders, keys named like folders and empty names come often. */
+/** A small alphabet, so that folders, keys named like folders and empty names are frequent. */
 const name = fc
   .array(fc.constantFrom("a", "b", "/", "//", "\xff", "\0"), { minLength: 1, maxLength: 5 })
   .map((parts) => parts.join(""));
@@ -46,8 +46,8 @@ function read(member: Member, request: Asked, steps = 1_000): ChildrenResult {
   return finishRead(member.machine.startLevel(level, 0), steps);
 }
 
-describe("a level", () => {
-  test(`has the folders and keys that all keys make, at each revision and page by page (seed ${seed})`, () => {
+describe("children", () => {
+  test(`lists the model's folders and keys at each revision, page by page (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(name, fc.boolean()), { maxLength: 40, size: "max" }),
@@ -114,7 +114,7 @@ describe("a level", () => {
     expect(steps[1]).toBe(steps[0]);
   });
 
-  test("refuses an empty separator, and a revision that is not there yet", () => {
+  test("rejects an empty separator and a future revision", () => {
     const member = new Member();
     const ask = (separator: string, revision: number) => () =>
       read(member, { prefix: bytes("a"), separator: bytes(separator), revision });
@@ -123,7 +123,7 @@ describe("a level", () => {
     expect(ask("/", 9)).toThrow(expect.objectContaining({ code: "FUTURE_REVISION" }));
   });
 
-  test("begins after the last entry of a page", () => {
+  test("resumes after the last entry of a page", () => {
     const from = (entry: string): Span =>
       childrenSpan({ kind: "children", prefix: bytes("x/"), separator: bytes("/"), startAfter: bytes(entry) });
     expect(from("x/a/")).toEqual({ ...spanOf(bytes("x/"), prefixEnd(bytes("x/"))), low: "x/a0" });

@@ -1,6 +1,6 @@
 /**
- * The obvious slow model: every version of every key in one array, each question answered by looking at all of them. It
- * shares no code with `src`; where the store and it differ, one of the two misreads docs of etcd.
+ * A naive reference model: all versions of all keys are in one array, and each query scans it. It shares no code with
+ * `src`. Where the store and the model differ, one of them misreads etcd's docs.
  */
 import type {
   Compare,
@@ -25,7 +25,7 @@ interface Version extends Kv {
   readonly deleted: boolean;
 }
 
-/** What an answer says, in a form that compares and prints well. */
+/** A response, in a form that is easy to compare and print. */
 export type Answer =
   | { readonly kind: "range"; readonly revision: number; readonly kvs: readonly Kv[]; more: boolean; count: number }
   | { readonly kind: "put"; readonly revision: number; readonly prevKv: Kv | undefined }
@@ -53,10 +53,10 @@ export class Model {
   revision = 1;
   compactRevision = -1;
   #versions: Version[] = [];
-  /** Changes so far of the write under way. */
+  /** The number of changes so far in the current write. */
   #changes = 0;
 
-  /** The answer to one request; never throws what etcd would not answer. */
+  /** The response to one request. Errors that etcd would return are returned, not thrown. */
   run(request: Request): Answer {
     try {
       return this.#run(request);
@@ -214,7 +214,7 @@ export class Model {
     }
   }
 
-  /** Which branch each transaction takes, in the order in which they are met. */
+  /** The branch that each transaction takes, in traversal order. */
   #path(txn: TxnRequest): boolean[] {
     const taken = txn.compare.every((compare) => this.#holds(compare));
     const nested = (taken ? txn.success : txn.failure).filter((op) => op.kind === "txn");
@@ -265,7 +265,7 @@ export class Model {
     return { kind: "txn", revision: outermost ? this.#now : 0, succeeded, results };
   }
 
-  /** Section 3.5, word by word, over what section 3.3 says a finished compaction leaves. */
+  /** Implements section 3.5 literally, over the records that remain after a finished compaction (section 3.3). */
   #hash(requested: number): Answer {
     const at = requested <= 0 ? this.revision : requested;
     if (at < this.compactRevision) throw new ModelError("COMPACTED");

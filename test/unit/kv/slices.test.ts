@@ -14,12 +14,12 @@ describe("runSlice", () => {
     }
     return "done";
   }
-  test("works off its budget, then goes on where it was", () => {
+  test("yields when its budget is spent, then resumes", () => {
     const budget: Budget = { left: 0 };
     const slices = work(budget);
     expect([4, 4, 4].map((steps) => runSlice(slices, budget, steps))).toEqual([undefined, undefined, "done"]);
   });
-  test("a budget of nothing still gets somewhere", () => {
+  test("makes progress even with a budget of zero", () => {
     const budget: Budget = { left: 0 };
     const slices = work(budget);
     let turns = 0;
@@ -29,7 +29,7 @@ describe("runSlice", () => {
 });
 
 describe("sortInSlices", () => {
-  test(`sorts as the engine does, ties in their order, whatever the slices (seed ${seed})`, () => {
+  test(`is a stable sort like the built-in one, for any slice size (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.integer(),
@@ -52,7 +52,7 @@ describe("sortInSlices", () => {
       { seed, numRuns: 60 },
     );
   });
-  test("a long sort is cut into slices that keep to their budget", () => {
+  test("splits a long sort into slices within their budget", () => {
     const items = Array.from({ length: 100_000 }, (_, i) => (i * 7_919) % 100_000);
     const budget: Budget = { left: 0 };
     const sorting = sortInSlices(items, (a, b) => a - b, budget);

@@ -1,4 +1,4 @@
-/** The store against the obvious slow model, over random programs; and the laws that need no model. */
+/** Checks the store against the reference model on random programs, and checks properties that need no model. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
@@ -11,7 +11,7 @@ import { Model } from "./model.ts";
 const seed = testSeed();
 
 describe("Store", () => {
-  test(`answers every program as the model does, whatever is dropped and restarted meanwhile (seed ${seed})`, () => {
+  test(`matches the model on every program, across compactions and restarts (seed ${seed})`, () => {
     const seen = new Set<string>();
     fc.assert(
       fc.property(program, fc.integer(), (requests, chance) => {
@@ -29,7 +29,7 @@ describe("Store", () => {
           if (random() < 0.4) member.machine.compactStep(randomInt(random, 1, 4));
           if (random() < 0.1) member.reload();
         }
-        // Everything that may still be read, at every revision that still has an answer.
+        // Read all keys at every revision that is not compacted.
         for (let at = Math.max(1, model.compactRevision); at <= model.revision; at++) {
           const all = { kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision: at } as const;
           expect(answer(() => member.ask(all, 3))).toEqual(model.run(all));
@@ -37,7 +37,7 @@ describe("Store", () => {
       }),
       { seed, numRuns: 400 },
     );
-    // The programs must have met everything that there is to meet.
+    // The programs must have covered every case.
     expect([...seen].sort()).toEqual(
       [
         ...["COMPACTED", "DUPLICATE_KEY", "EMPTY_KEY", "FUTURE_REVISION", "KEY_NOT_FOUND", "LEASE_NOT_FOUND"],
@@ -84,7 +84,7 @@ describe("Store", () => {
     );
   });
 
-  test(`a read that began before a compaction ends as it began, though everything below is dropped (seed ${seed})`, () => {
+  test(`a read that started before a compaction is unaffected by it (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.array(put, { minLength: 8, maxLength: 30, size: "max" }),

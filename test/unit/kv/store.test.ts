@@ -1,4 +1,4 @@
-/** The rules of revisions and ranges, one by one and readable. Random programs are in store.property.test.ts. */
+/** Examples for each rule of revisions and ranges. Random programs are in store.property.test.ts. */
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import { ResultLimit } from "../../../src/kv/result-limit.ts";
@@ -27,14 +27,14 @@ const del = (member: Member, key: string, end?: string, prevKv = false): DeleteR
 const keys = ({ kvs }: RangeResult): string[] => kvs.map(({ key }) => text(key));
 
 describe("revisions", () => {
-  test("an empty store stands at 1 and its first write is 2", () => {
+  test("an empty store is at revision 1, and its first write is 2", () => {
     const member = new Member();
     expect(range(member, "a")).toMatchObject({ revision: 1, kvs: [], more: false, count: 0 });
     expect(put(member, "a").revision).toBe(2);
     expect(member.machine.revision).toBe(2);
   });
 
-  test("create, mod and version follow a key through its lives", () => {
+  test("create, mod and version follow a key across deletion and recreation", () => {
     const member = new Member();
     const seen = (): unknown => {
       const [kv] = range(member, "k").kvs;
@@ -50,7 +50,7 @@ describe("revisions", () => {
     expect(seen()).toEqual([5, 5, 1]);
   });
 
-  test("a delete of many keys is one revision, a delete of none is none", () => {
+  test("deleting many keys creates one revision, and deleting none creates none", () => {
     const member = new Member();
     for (const key of ["a", "b", "c"]) put(member, key);
     expect(del(member, "x", "z")).toMatchObject({ deleted: 0, revision: 4 });
@@ -68,7 +68,7 @@ describe("revisions", () => {
 });
 
 describe("put", () => {
-  test("returns what was there, if asked", () => {
+  test("returns the previous key-value on request", () => {
     const member = new Member();
     expect(put(member, "k", "1", { prevKv: true }).prevKv).toBeUndefined();
     expect(text(put(member, "k", "2", { prevKv: true }).prevKv!.value)).toBe("1");
@@ -77,7 +77,7 @@ describe("put", () => {
     expect(put(member, "k", "4", { prevKv: true }).prevKv).toBeUndefined();
   });
 
-  test("ignoreValue and ignoreLease keep what is there and still make a revision", () => {
+  test("ignoreValue and ignoreLease keep the current value and lease, and still create a revision", () => {
     const member = new Member();
     put(member, "k", "kept");
     put(member, "k", "", { ignoreValue: true });
@@ -87,7 +87,7 @@ describe("put", () => {
     expect(show(range(member, "k"))).toMatchObject({ kvs: [{ value: "new", version: 4 }] });
   });
 
-  test("refusals change nothing: lease before key", () => {
+  test("a rejected put changes nothing, and the lease is checked before the key", () => {
     const member = new Member();
     put(member, "there");
     const refused = (key: string, more: object): unknown => answer(() => put(member, key, "", more));
@@ -104,7 +104,7 @@ describe("put", () => {
 });
 
 describe("delete", () => {
-  test("returns what was there, in key order, if asked", () => {
+  test("returns the previous key-values in key order on request", () => {
     const member = new Member();
     put(member, "b", "2");
     put(member, "a", "1");
@@ -201,9 +201,9 @@ describe("range", () => {
     const member = example();
     const result = range(member, key, end, more);
     expect([keys(result).join(""), result.more, result.count]).toEqual([expected, moreToCome, count]);
-    // Stamped with the current revision, whatever the revision read.
+    // The result carries the current revision, whichever revision was read.
     expect(result.revision).toBe(9);
-    // And the same when cut into the smallest slices.
+    // The smallest time slices give the same result.
     const request = {
       kind: "range",
       key: bytes(key),
@@ -213,7 +213,7 @@ describe("range", () => {
     expect(show(finishRead(member.machine.startRange(request), 1))).toEqual(show(result));
   });
 
-  test("keysOnly strips values, and sorts by them all the same", () => {
+  test("keysOnly strips values, but can still sort by them", () => {
     const member = example();
     const plain = range(member, "\0", "\0", { keysOnly: true });
     expect(plain.kvs.map(({ value }) => value.length)).toEqual([0, 0, 0, 0]);
@@ -222,7 +222,7 @@ describe("range", () => {
     expect([keys(byValue).join(""), byValue.kvs.map(({ value }) => value.length)]).toEqual(["ecab", [0, 0, 0, 0]]);
   });
 
-  test("refuses the future and what is compacted, not the compact revision", () => {
+  test("rejects future and compacted revisions, but not the compact revision", () => {
     const member = example();
     member.ask({ kind: "compact", revision: 6 });
     const at = (revision: number): unknown => answer(() => range(member, "\0", "\0", { revision }));
@@ -235,7 +235,7 @@ describe("range", () => {
     );
   });
 
-  test("a range under way shows one revision, though writes go on", () => {
+  test("a range in progress reads one revision despite concurrent writes", () => {
     const member = example();
     const request = { kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), sortTarget: "value" } as const;
     const expected = show(member.ask(request));
@@ -243,11 +243,11 @@ describe("range", () => {
     expect(read.step(1)).toBeUndefined();
     put(member, "aa", "new");
     del(member, "b", "\0");
-    // The stamp too: whoever watches from there on misses nothing.
+    // The result's revision is unchanged too, so a watch from there misses nothing.
     expect(show(finishRead(read, 1))).toEqual(expected);
   });
 
-  test("byte order, not the order of text", () => {
+  test("sorts by bytes, not as text", () => {
     const member = new Member();
     const names = ["\x7f", "\x80", "\xff", "a", "a\0", "a\xff", "aa", "\0", "\0\0"];
     for (const name of names) put(member, name);
@@ -255,7 +255,7 @@ describe("range", () => {
     expect(keys(range(member, "\x80", "\0"))).toEqual(["\x80", "\xff"]);
   });
 
-  test("of names alone is at most as long as its room, however short the names are", () => {
+  test("a keys-only range respects its result limit, however short the keys are", () => {
     const member = new Member();
     for (let i = 0; i < 100; i++) put(member, `k${i}`);
     const request = { kind: "range", key: bytes("k"), rangeEnd: bytes("l"), keysOnly: true } as const;
@@ -267,7 +267,7 @@ describe("range", () => {
     expect(encodeResult(result).length).toBeLessThan(1_000);
   });
 
-  test("a page ends with the key that fills it, however many keys may come", () => {
+  test("a page ends with the key that fills it, whatever the key limit", () => {
     const member = new Member();
     for (const key of ["a", "b", "c", "d", "e"]) put(member, key, key > "b" ? "x".repeat(1_000) : "");
     const page = (from: string, more: Partial<RangeRequest> = {}): readonly unknown[] => {
@@ -285,7 +285,7 @@ describe("range", () => {
     expect(page("a", { minModRevision: 5 })).toEqual(["d", true, 4]);
   });
 
-  test("a thousand keys come in pages that fit together", () => {
+  test("a thousand keys come in contiguous pages", () => {
     const member = new Member();
     for (let i = 0; i < 1_000; i++) put(member, `k${String((i * 7) % 1_000).padStart(4, "0")}`);
     const { revision } = range(member, "k", "l", { limit: 1 });
@@ -299,7 +299,7 @@ describe("range", () => {
     expect(seen).toEqual(Array.from({ length: 1_000 }, (_, i) => `k${String(i).padStart(4, "0")}`));
   });
 
-  test("reading gives copies: what a caller does to them stays with it", () => {
+  test("returns copies that the caller may modify", () => {
     const member = example();
     const [kv] = range(member, "a").kvs;
     kv!.value.fill(0x21);

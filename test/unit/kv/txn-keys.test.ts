@@ -1,4 +1,4 @@
-/** The rule by which a transaction's keys count. It is frozen: a later build must replay a log with the same results. */
+/** How a transaction's keys are counted. The rule is frozen: a later build must replay a log with the same results. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -130,7 +130,7 @@ test("many ranges walk past the same deleted keys only once", () => {
   expect(steps).toBeLessThan(20_000);
 });
 
-test(`members agree, whatever they have compacted, restarted or built as a result (seed ${seed})`, () => {
+test(`members agree, whatever they have compacted, and whether they restarted or built a result (seed ${seed})`, () => {
   const seen = new Set<string>();
   fc.assert(
     fc.property(program, fc.integer(), (requests, chance) => {

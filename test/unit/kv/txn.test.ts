@@ -39,7 +39,7 @@ describe("compare", () => {
       ["notEqual", [true, false, true]],
       ["greater", [true, false, false]],
       ["less", [false, false, true]],
-    ] as const)(`${target}: stored is %s what is given`, (result, expected) => {
+    ] as const)(`${target}: compares stored to given with %s`, (result, expected) => {
       expect([-1, 0, 1].map((off) => holds(number(target, stored[target] + off, result, "a")))).toEqual(expected);
       // Absent counts as 0, a deleted key too.
       for (const key of ["absent", "gone"]) {
@@ -68,12 +68,12 @@ describe("compare", () => {
     ]);
     expect(holds(value("", "equal", "b"))).toBe(true);
   });
-  test("value: of an absent key nothing holds, not even notEqual", () => {
+  test("value: every comparison fails for an absent key, even notEqual", () => {
     for (const result of ["equal", "notEqual", "greater", "less"] as const) {
       for (const given of ["", "x"]) expect(holds(value(given, result, "absent"))).toBe(false);
     }
   });
-  test("lease: of a key without one, and of none, it is 0", () => {
+  test("lease: is 0 for a key without a lease, and for an absent key", () => {
     const lease = (id: number, result: CompareResult, key: string): Compare => ({
       key: bytes(key),
       result,
@@ -104,7 +104,7 @@ describe("compare", () => {
     expect(holds({ ...number("version", 0, "equal", "b"), rangeEnd: bytes("a") })).toBe(true);
     expect(holds(value("", "notEqual", "x", "z"))).toBe(false);
   });
-  test("all must hold; none is as good as all", () => {
+  test("all compares must hold, and an empty list holds", () => {
     const member = example();
     expect(run(member, txn([], [], [exists("a"), exists("b")])).succeeded).toBe(true);
     expect(run(member, txn([], [], [exists("a"), exists("c")])).succeeded).toBe(false);
@@ -113,7 +113,7 @@ describe("compare", () => {
 });
 
 describe("txn", () => {
-  test("one answer per operation of the branch taken, in order", () => {
+  test("returns one response per operation of the branch taken, in order", () => {
     const member = example();
     const result = run(
       member,
@@ -144,7 +144,7 @@ describe("txn", () => {
     expect([failed.succeeded, failed.revision, failed.results.length]).toEqual([false, 7, 1]);
   });
 
-  test("revisions inside: reads before the first change stand at the old one", () => {
+  test("reads before the first change report the old revision", () => {
     const member = example();
     const { results, revision } = run(
       member,
@@ -154,7 +154,7 @@ describe("txn", () => {
     expect(revision).toBe(7);
   });
 
-  test("what changes nothing makes no revision", () => {
+  test("creates no revision if it changes nothing", () => {
     const member = example();
     expect(run(member, txn([del("nothing"), get("a")])).revision).toBe(6);
     expect(run(member, txn([txn([])])).revision).toBe(6);
@@ -162,7 +162,7 @@ describe("txn", () => {
     expect(member.machine.applied.index).toBe(7);
   });
 
-  test("all changes are one revision, ranked in the order of execution", () => {
+  test("all changes share one revision, with sub-revisions in execution order", () => {
     const member = example();
     run(member, txn([put("z"), txn([put("y"), del("a")]), put("x")]));
     const changes = [...member.machine.history.changesAt(7)!];
@@ -212,7 +212,7 @@ describe("txn", () => {
     });
   });
 
-  test("delete to the end, then put: the key begins anew in the same revision", () => {
+  test("an open-ended delete, then a put, recreates the key in the same revision", () => {
     const member = example();
     expect(show(run(member, txn([del("a", "\0"), put("a", "n"), get("a")])))).toMatchObject({
       results: [{ deleted: 2 }, {}, { kvs: [{ create: 7, mod: 7, version: 1 }], count: 1 }],
@@ -241,7 +241,7 @@ describe("txn", () => {
   });
 });
 
-describe("txn refuses before it changes anything", () => {
+describe("txn rejects before it changes anything", () => {
   const cases: readonly (readonly [string, TxnRequest, string])[] = [
     ["a range in the future", txn([put("x"), get("a", undefined, { revision: 7 })]), "FUTURE_REVISION"],
     [
@@ -282,7 +282,7 @@ describe("txn refuses before it changes anything", () => {
     expect(member.ask(get("x"))).toMatchObject({ count: 0, revision: 6 });
   });
 
-  test("the branch not taken is not looked at", () => {
+  test("the branch not taken is not checked", () => {
     const member = example();
     member.ask({ kind: "compact", revision: 4 });
     const bad = [
@@ -307,7 +307,7 @@ describe("read-only transactions", () => {
     expect([isReadOnlyTxn(request), isSerializableTxn(request)]).toEqual([readOnly, serializable]);
   });
 
-  test("read one revision, though writes and compactions go on between the slices", () => {
+  test("read one revision despite writes and compactions between time slices", () => {
     const member = example();
     const request = txn([get("\0", "\0"), get("a", undefined, { revision: 2 })], [], [exists("a")]);
     const expected = show(member.ask(request));
@@ -319,7 +319,7 @@ describe("read-only transactions", () => {
     expect(show(finishRead(read, 1))).toEqual(expected);
   });
 
-  test("are refused if so many key-values would fill the memory, however short they are", () => {
+  test("are rejected if the number of key-values would exhaust memory, however short they are", () => {
     const member = new Member();
     for (let i = 0; i < 4_000; i++) member.ask(put(`k${i}`));
     for (const keysOnly of [false, true]) {
@@ -329,7 +329,7 @@ describe("read-only transactions", () => {
     }
   });
 
-  test("one that is given up lets compaction go on", () => {
+  test("unblock compaction when abandoned", () => {
     const member = example();
     const read = member.machine.startTxnRead(txn([get("a", undefined, { revision: 2 })]));
     member.ask({ kind: "compact", revision: 6 });

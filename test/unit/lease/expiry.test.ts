@@ -49,7 +49,7 @@ describe("deadlines", () => {
     expect(idsOf(expiry.due(19_999, 10))).toEqual([1]);
   });
 
-  test("a keep-alive that arrived earlier but is handled later takes nothing away", () => {
+  test("a keep-alive that arrived earlier but is handled later does not shorten the deadline", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 10, 0);
     expiry.renew(lease, 5_000);
@@ -64,7 +64,7 @@ describe("deadlines", () => {
     expect(expiry.due(21_999, 10)).toEqual([]);
   });
 
-  test("leases come in the order of their deadlines, then ids, as many as asked for", () => {
+  test("returns due leases by deadline, then id, up to the limit", () => {
     const { expiry, grant } = leader();
     for (const [id, ttl] of [
       [5, 3],
@@ -82,7 +82,7 @@ describe("deadlines", () => {
     expect(expiry.waiting).toBe(1);
   });
 
-  test("a clock that went back ends nothing early", () => {
+  test("a clock that went backwards expires nothing early", () => {
     const { expiry, grant } = leader();
     expiry.due(50_000, 10);
     grant(1, 10, 40_000);
@@ -90,7 +90,7 @@ describe("deadlines", () => {
     expect(idsOf(expiry.due(60_000, 10))).toEqual([1]);
   });
 
-  test("a revoked lease is never due, whoever revoked it", () => {
+  test("a revoked lease is never due", () => {
     const { lessor, expiry, grant } = leader();
     const leases = [1, 2, 3, 4, 5].map((id) => grant(id, id, 0));
     for (const lease of [leases[0]!, leases[4]!, leases[2]!]) {
@@ -138,7 +138,7 @@ describe("a proposed revoke", () => {
 });
 
 describe("a change of leader", () => {
-  test("gives each lease its TTL, or what its checkpoint says", () => {
+  test("resets each lease to its TTL, or to its checkpoint", () => {
     const { lessor, expiry, grant } = leader();
     grant(1, 10, 0);
     grant(2, 10, 0);
@@ -151,7 +151,7 @@ describe("a change of leader", () => {
     expect(idsOf(expiry.due(110_000, 10))).toEqual([1]);
   });
 
-  test("forgets what was proposed before", () => {
+  test("forgets pending revokes", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 10, 0);
     expiry.due(10_000, 1);
@@ -160,7 +160,7 @@ describe("a change of leader", () => {
     expect(expiry.renew(lease, 10_500)).toEqual({ kind: "renewed" });
   });
 
-  test("starts timers a few at a time, all from the moment of the change, and first where somebody asks", () => {
+  test("starts timers in batches, all from the time of the change, and on demand first", () => {
     const { lessor, expiry, grant } = leader();
     const leases = [1, 2, 3, 4, 5].map((id) => grant(id, 10, 0));
     expiry.promote(lessor.leases(), 1_000);
@@ -183,7 +183,7 @@ describe("a change of leader", () => {
   test("a lease that is revoked before its timer starts never gets one", () => {
     const { lessor, expiry, grant } = leader();
     const leases = [grant(1, 10, 0), grant(2, 10, 0)];
-    // A list, which unlike the lessor still has the lease when its turn comes.
+    // Pass an array: unlike the lessor, it still holds the lease when its timer would start.
     expiry.promote(leases, 1_000);
     expiry.timeToLive(leases[1], 1_000);
     for (const lease of leases) {
@@ -194,7 +194,7 @@ describe("a change of leader", () => {
     expect(expiry.waiting).toBe(0);
   });
 
-  test("a member that does not lead knows no deadlines", () => {
+  test("a follower tracks no deadlines", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 10, 0);
     expiry.demote();
@@ -224,7 +224,7 @@ describe("timeToLive", () => {
     expect(expiry.timeToLive(lease, now)).toEqual({ ttl, grantedTtl: 10 });
   });
 
-  test("of no lease is -1, and no error", () => {
+  test("is -1 for a missing lease, not an error", () => {
     expect(leader().expiry.timeToLive(undefined, 0)).toEqual({ ttl: -1, grantedTtl: 0 });
   });
 });
@@ -242,12 +242,12 @@ describe("checkpoints", () => {
     expect(taken(expiry, INTERVAL + 1)).toEqual([[1, 600]]);
     lessor.checkpoint(leaseId(1), 600);
     expect(taken(expiry, 2 * INTERVAL)).toEqual([]);
-    // 299.999 s are left: by the next interval the lease will have ended.
+    // 299.999 s are left, so the lease expires before the next interval.
     expect(taken(expiry, 2 * INTERVAL + 1)).toEqual([]);
     expect(taken(expiry, 890_000)).toEqual([]);
   });
 
-  test("spare a lease that is kept alive", () => {
+  test("skip a lease that is kept alive", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 900, 0);
     expiry.renew(lease, INTERVAL - 1);
@@ -255,7 +255,7 @@ describe("checkpoints", () => {
     expect(taken(expiry, 2 * INTERVAL - 1)).toEqual([[1, 600]]);
   });
 
-  test("are bounded a turn, the longest untouched first", () => {
+  test("are limited per call, least recently updated first", () => {
     const { expiry, grant } = leader();
     for (let id = 1; id <= 5; id++) grant(id, 900, id);
     expect(taken(expiry, INTERVAL + 5, 2)).toEqual([
@@ -267,21 +267,21 @@ describe("checkpoints", () => {
     expect(taken(expiry, INTERVAL + 5, 2)).toEqual([]);
   });
 
-  test("are not taken where they would tell a new leader nothing new", () => {
+  test("are skipped if they would not help a new leader", () => {
     const { lessor, expiry, grant } = leader();
     grant(1, 900, 0);
     lessor.checkpoint(leaseId(1), 500);
     expect(taken(expiry, INTERVAL)).toEqual([]);
   });
 
-  test("end with the lease", () => {
+  test("stop when the lease is revoked", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 900, 0);
     expiry.revoked(lease);
     expect(taken(expiry, INTERVAL)).toEqual([]);
   });
 
-  test("make the next keep-alive clear them first, applied or in flight", () => {
+  test("must be cleared before the next keep-alive, whether applied or in flight", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 900, 0);
     taken(expiry, INTERVAL);
@@ -294,19 +294,19 @@ describe("checkpoints", () => {
     expect(expiry.renew(lease, INTERVAL + 3)).toEqual({ kind: "renewed" });
   });
 
-  test("taken after a clearing one was proposed are not cleared by it", () => {
+  test("are not cleared by a clearing checkpoint that was proposed earlier", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 2_000, 0);
     taken(expiry, INTERVAL);
     expect(expiry.renew(lease, INTERVAL + 1)).toEqual({ kind: "checkpointed", mark: 1 });
     expect(taken(expiry, 2 * INTERVAL + 1)).toEqual([[1, 1_700]]);
-    // In the log's order: 1,700 left, the clearing one, 1,700 left.
+    // Log order: 1,700 left, the clearing checkpoint, 1,700 left.
     lessor.checkpoint(lease.id, 2_000);
     expiry.cleared(lease, 1);
     expect(expiry.renew(lease, 2 * INTERVAL + 2)).toEqual({ kind: "checkpointed", mark: 2 });
   });
 
-  test("of an earlier leader make a keep-alive clear them first", () => {
+  test("from an earlier leader must be cleared before a keep-alive", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 900, 0);
     lessor.checkpoint(lease.id, 600);
@@ -316,7 +316,7 @@ describe("checkpoints", () => {
     expect(expiry.renew(lease, 2_001)).toEqual({ kind: "renewed" });
   });
 
-  test("let two leaders in a row extend a lease by the rest of its time only (B50)", () => {
+  test("limit successive leaders to extending a lease by its remaining TTL (B50)", () => {
     const { lessor, expiry, grant } = leader();
     grant(1, 900, 0);
     for (const { lease, remainingTtl } of expiry.checkpointsDue(INTERVAL, 10)) {
@@ -327,7 +327,7 @@ describe("checkpoints", () => {
   });
 });
 
-// --- against the obvious model ---
+// --- against a naive model ---
 
 type Step =
   | { readonly kind: "grant" | "renew" | "revoke" | "lost"; readonly id: number; readonly ttl: number }
@@ -359,7 +359,7 @@ interface ModelLease {
 }
 
 describe("Expiry", () => {
-  test(`does what a list of deadlines does (seed ${seed})`, () => {
+  test(`behaves like a list of deadlines (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(aStep, { maxLength: 80 }), (steps) => {
         const { lessor, expiry } = leader();
@@ -430,7 +430,7 @@ describe("Expiry", () => {
     );
   });
 
-  test("a hundred thousand leases, renewed and revoked at random, end in order and leave nothing behind", () => {
+  test("a hundred thousand leases, renewed and revoked at random, expire in order and leak nothing", () => {
     const random = prng(seed);
     const { lessor, expiry, grant } = leader();
     const deadlines = new Map<Lease, number>();

@@ -11,7 +11,7 @@ import { MapRecords } from "./records.ts";
 const seed = testSeed();
 const A = leaseId(0xa);
 const B = leaseId(-0xb);
-/** Keys, as the index numbers them. */
+/** Keys, by their numbers in the key index. */
 const K = 1;
 const L = 2;
 
@@ -35,7 +35,7 @@ describe("effectiveTtl", () => {
     expect(effectiveTtl(requested, electionTimeoutMs)).toBe(expected);
   });
 
-  test("one too large is refused", () => {
+  test("rejects a TTL that is too large", () => {
     const refusal = expect.objectContaining({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
     expect(() => effectiveTtl(TTL_MAX + 1, 1_000)).toThrow(refusal);
   });
@@ -46,7 +46,7 @@ describe("effectiveTtl", () => {
 });
 
 describe("Lessor.grant", () => {
-  test("stores the lease and tells the observer", () => {
+  test("stores the lease and notifies the observer", () => {
     const { lessor, records } = lessorOf();
     const told: string[] = [];
     lessor.observer = {
@@ -72,7 +72,7 @@ describe("Lessor.grant", () => {
     ],
     ["a TTL above the limit", B, TTL_MAX + 1, "LEASE_TTL_TOO_LARGE", "etcdserver: too large lease TTL"],
     ["the id that stands for none", NO_LEASE, 5, "LEASE_NOT_FOUND", "etcdserver: requested lease not found"],
-  ])("%s is refused and changes nothing", (_name, id, ttl, code, message) => {
+  ])("%s is rejected and changes nothing", (_name, id, ttl, code, message) => {
     const { lessor, records } = lessorOf([A, 10]);
     expect(() => lessor.grant(id, ttl)).toThrow(expect.objectContaining({ code, message, outcome: "rejected" }));
     expect(lessor.list()).toEqual([A]);
@@ -80,7 +80,7 @@ describe("Lessor.grant", () => {
     expect(lessor.lookup(A)?.grantedTtl).toBe(10);
   });
 
-  test("a TTL that nobody raised is one second at least", () => {
+  test("raises a TTL to at least one second", () => {
     const { lessor } = lessorOf([A, 0], [B, -7]);
     expect([lessor.lookup(A)?.grantedTtl, lessor.lookup(B)?.grantedTtl]).toEqual([1, 1]);
   });
@@ -106,7 +106,7 @@ describe("Lessor.list", () => {
 });
 
 describe("Lessor.revoke", () => {
-  test("forgets lease, keys and record", () => {
+  test("removes the lease, its keys and its record", () => {
     const { lessor, records } = lessorOf([A, 10], [B, 10]);
     for (const key of [3, 1, 2]) lessor.attach(key, A);
     lessor.attach(4, B);
@@ -118,14 +118,14 @@ describe("Lessor.revoke", () => {
     expect([...records.byId.keys()]).toEqual([B]);
   });
 
-  test("an unknown lease is refused", () => {
+  test("rejects an unknown lease", () => {
     const { lessor } = lessorOf([A, 10]);
     expect(() => lessor.revoke(B)).toThrow(
       expect.objectContaining({ code: "LEASE_NOT_FOUND", message: "etcdserver: requested lease not found" }),
     );
   });
 
-  test("its keys may go one by one before it", () => {
+  test("keys may be detached one by one first", () => {
     const { lessor } = lessorOf([A, 10]);
     for (const key of [1, 2, 3]) lessor.attach(key, A);
     for (const key of lessor.lookup(A)!.keys!) lessor.detach(key);
@@ -185,7 +185,7 @@ describe("attaching", () => {
     expect(lessor.attached).toBe(keysOfA.length + keysOfB.length);
   });
 
-  test("to a lease that does not exist breaks an invariant: the put was to be refused", () => {
+  test("to a missing lease violates an invariant, since the put should have been rejected", () => {
     const { lessor } = lessorOf([A, 10]);
     expect(() => lessor.attach(K, B)).toThrow(InvariantError);
     expect(lessor.attached).toBe(0);
@@ -214,13 +214,13 @@ describe("Lessor.checkpoint", () => {
     expect(records.byId.get(A)).toEqual({ id: A, grantedTtl: 10, remainingTtl: expected, owner: 0 });
   });
 
-  test("of a lease that ended meanwhile changes nothing", () => {
+  test("of a lease that no longer exists changes nothing", () => {
     const { lessor, records } = lessorOf([A, 10]);
     expect(lessor.checkpoint(B, 5)).toBe(false);
     expect(records.writes).toBe(1);
   });
 
-  test("that says what is known already writes nothing", () => {
+  test("with an unchanged value writes nothing", () => {
     const { lessor, records } = lessorOf([A, 10]);
     lessor.checkpoint(A, 10);
     expect(records.writes).toBe(1);
@@ -230,7 +230,7 @@ describe("Lessor.checkpoint", () => {
 describe("LessorLoader", () => {
   const lease = { id: A, grantedTtl: 10, remainingTtl: 4, owner: 0 };
 
-  test("leases before their keys, after them or among them: the result is the same (B50)", () => {
+  test("gives the same result in any order of leases and keys (B50)", () => {
     const orders: ((loader: LessorLoader) => void)[] = [
       (loader) => {
         loader.lease(lease);
@@ -284,11 +284,11 @@ describe("LessorLoader", () => {
     ["nothing left", { id: A, grantedTtl: 5, remainingTtl: 0, owner: 0 }],
     ["the id of none", { id: NO_LEASE, grantedTtl: 5, remainingTtl: 5, owner: 0 }],
     ["a TTL above the limit", { id: A, grantedTtl: TTL_MAX + 1, remainingTtl: 5, owner: 0 }],
-  ])("%s is damage", (_name, record) => {
+  ])("%s is corruption", (_name, record) => {
     expect(() => new LessorLoader().lease(record)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
   });
 
-  test("a lease that is there twice is damage, and so is a key whose lease does not exist", () => {
+  test("a duplicate lease is corruption, and so is a key whose lease is missing", () => {
     const twice = new LessorLoader();
     twice.lease(lease);
     expect(() => twice.lease(lease)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
@@ -299,7 +299,7 @@ describe("LessorLoader", () => {
   });
 });
 
-// --- against the obvious model ---
+// --- against a naive model ---
 
 type Step =
   | { readonly kind: "grant"; readonly id: LeaseId; readonly ttl: number }
@@ -335,7 +335,7 @@ class Model {
 }
 
 describe("Lessor", () => {
-  test(`does what a list of leases and keys does, across restarts (seed ${seed})`, () => {
+  test(`behaves like a list of leases and keys, across restarts (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(aStep, { maxLength: 60 }), (steps) => {
         const model = new Model();

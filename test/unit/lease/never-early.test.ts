@@ -1,6 +1,7 @@
 /**
- * A lease never expires early (docs/reference/guarantees.md), whatever the sequence of leaders: members with a lessor and a clock of
- * their own, deposed leaders that do not know it, entries that are lost with their leader or inherited by the next.
+ * A lease never expires early (docs/reference/guarantees.md), for any sequence of leaders. Each member has its own
+ * lessor and clock. A deposed leader may not know that it is deposed. Uncommitted entries are lost with their leader,
+ * or inherited by the next.
  */
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
@@ -34,9 +35,9 @@ class Member {
   readonly expiry = new Expiry({ checkpointIntervalMs: CHECKPOINT_MS });
   readonly clockOffset: number;
   applied = 0;
-  /** The term it believes to lead in. */
+  /** The term in which this member believes it is the leader. */
   leadsIn: number | undefined;
-  /** In its log, not committed. */
+  /** Uncommitted entries in its log. */
   unsettled: Entry[] = [];
   keepAlives: KeepAlive[] = [];
   readonly clears = new Map<LeaseId, { readonly mark: number; readonly entry: Entry }>();
@@ -81,7 +82,7 @@ class Cluster {
 
   step(): void {
     const anyone = this.#members[randomInt(this.#random, 0, MEMBERS - 1)]!;
-    // Half of what happens at all happens to the real leader, or nothing would ever come to its end.
+    // Half of all actions go to the real leader. Otherwise nothing would ever complete.
     const member = this.#random() < 0.5 ? this.#leader : anyone;
     const chance = this.#random();
     if (chance < 0.12) this.#now += randomInt(this.#random, 1, this.#random() < 0.5 ? 50 : 3_000);
@@ -98,7 +99,10 @@ class Cluster {
 
   #clock = (member: Member): number => this.#now + member.clockOffset;
 
-  /** Only into the leader's own log: these are never forwarded. A deposed leader's reach nobody unless inherited. */
+  /**
+   * Appends to the leader's own log only: these proposals are never forwarded. A deposed leader's entries are lost
+   * unless inherited.
+   */
   #propose(member: Member, what: DistributiveOmit<Entry, "term" | "committedAt">): Entry | undefined {
     if (member.leadsIn === undefined) return undefined;
     const entry = { ...what, term: member.leadsIn, committedAt: -1 } as Entry;
@@ -122,7 +126,7 @@ class Cluster {
     member.keepAlives.push({ id, promised: this.#now + lease.grantedTtl * 1_000, after });
   }
 
-  /** Keep-alives with one mark share a proposal. */
+  /** Keep-alives with the same mark share a proposal. */
   #clear(member: Member, { id, grantedTtl }: Lease, mark: number): Entry | undefined {
     const inFlight = member.clears.get(id);
     if (inFlight?.mark === mark) return inFlight.entry;
@@ -173,7 +177,7 @@ class Cluster {
         lessor.grant(entry.id, entry.ttl);
         break;
       case "revoke":
-        // Two leaders may each have got one in.
+        // Two leaders may each have committed a revoke.
         if (lessor.lookup(entry.id) !== undefined) lessor.revoke(entry.id);
         break;
       case "checkpoint": {
@@ -185,7 +189,7 @@ class Cluster {
     }
   }
 
-  /** A read round ends: only a leader that is one still gets there. */
+  /** Completes a read index round. Only the current leader can. */
   #acknowledge(): void {
     const { lessor, done, applied, keepAlives } = this.#leader;
     if (applied < this.#log.length) return;
@@ -202,7 +206,7 @@ class Cluster {
     this.#leader.keepAlives = still;
   }
 
-  /** A member with every committed entry takes over, and with it some of what the old leader had under way. */
+  /** A member with all committed entries becomes leader, and inherits some of the old leader's in-flight entries. */
   #elect(): void {
     const before = this.#leader;
     const count = randomInt(this.#random, 0, before.unsettled.length);
@@ -221,14 +225,14 @@ class Cluster {
 type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never;
 
 describe("a lease never expires early", () => {
-  test(`across leaders, lost entries and late news (seed ${seed})`, () => {
+  test(`across leader changes, lost entries and delayed messages (seed ${seed})`, () => {
     const total = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0 };
     for (let run = 0; run < 150; run++) {
       const cluster = new Cluster(prng(seed + run));
       for (let step = 0; step < 1_500; step++) cluster.step();
       for (const what of Object.keys(total) as (keyof typeof total)[]) total[what] += cluster.seen[what];
     }
-    // A run in which none of it happened would prove nothing.
+    // A run in which none of these events occurred would prove nothing.
     for (const [what, count] of Object.entries(total)) expect(count, what).toBeGreaterThan(500);
   });
 });

@@ -1,4 +1,4 @@
-/** Lease records in a Map, as a state would hold them. */
+/** Lease records in a Map, in place of the state backend. */
 import type { LeaseId } from "../../../src/base/ids.ts";
 import type { LeaseRecord, LeaseRecords } from "../../../src/lease/lessor.ts";
 

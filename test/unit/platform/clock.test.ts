@@ -1,17 +1,17 @@
-/** Time from the machine, on the machine's time: bounds are wide, but what never may happen is exact. */
+/** The system clock, in real time. Upper bounds are generous, but forbidden behaviour is checked exactly. */
 import { describe, expect, test } from "vitest";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 
 const clock = new NodeClock();
 
-/** Keeps the loop busy: timers come late. */
+/** Blocks the event loop, so that timers fire late. */
 function block(ms: number): void {
   const until = clock.now() + ms;
   while (clock.now() < until);
 }
 
 describe("NodeClock", () => {
-  test("never goes back, and knows the date", () => {
+  test("is monotonic, and has wall-clock time", () => {
     let last = clock.now();
     for (let i = 0; i < 1_000; i++) {
       const now = clock.now();
@@ -21,7 +21,7 @@ describe("NodeClock", () => {
     expect(Math.abs(clock.wallNow() - Date.now())).toBeLessThan(1_000);
   });
 
-  test("after is never early, not by a part of a millisecond", async () => {
+  test("after never fires early, not even by a fraction of a millisecond", async () => {
     await Promise.all(
       Array.from({ length: 60 }, async (_, i) => {
         const ms = 1 + i * 0.7;
@@ -35,7 +35,7 @@ describe("NodeClock", () => {
   test("after runs in the order of deadlines, at once where the deadline has passed", async () => {
     const ran: string[] = [];
     await new Promise<void>((resolve) => {
-      // On a busy machine, two timers that end soon after each other may both be late, and then change places.
+      // On a busy machine, two timers with close deadlines may both be late, and then swap order.
       clock.after(250, () => resolve(void ran.push("later")));
       clock.after(-5, () => void ran.push("passed"));
       clock.after(5, () => void ran.push("soon"));
@@ -43,7 +43,7 @@ describe("NodeClock", () => {
     expect(ran).toEqual(["passed", "soon", "later"]);
   });
 
-  test("a cancelled timer does not run, nor does a wait of months at once", async () => {
+  test("a cancelled timer does not fire, and a delay of months does not fire at once", async () => {
     let ran = 0;
     const count = (): void => void ran++;
     clock.after(5, count).cancel();
@@ -56,7 +56,7 @@ describe("NodeClock", () => {
     for (const timer of far) timer.cancel();
   });
 
-  test("every is steady: a late beat shortens the next wait", async () => {
+  test("every does not drift: a late tick shortens the next wait", async () => {
     const startedAt = clock.now();
     const step = 10;
     const beats: number[] = [];
@@ -68,13 +68,13 @@ describe("NodeClock", () => {
         resolve();
       });
     });
-    // Never before its place in the grid. Late by whole periods only where the machine was.
+    // Never before its scheduled time. Late by whole periods only if the machine stalled.
     for (const [i, at] of beats.entries()) expect(at).toBeGreaterThanOrEqual((i + 1) * step - 0.001);
     const drift = beats.map((at) => at % step);
     expect(drift.filter((late) => late < step / 2).length).toBeGreaterThan(30);
   });
 
-  test("every skips what a stall swallowed instead of catching up, and keeps to its grid", async () => {
+  test("every skips ticks missed in a stall instead of catching up, and keeps its schedule", async () => {
     const step = 10;
     const startedAt = clock.now();
     const beats: number[] = [];
@@ -88,11 +88,11 @@ describe("NodeClock", () => {
       });
     });
     expect(beats[1]!).toBeGreaterThanOrEqual(65);
-    // One beat for the stall, and the next at a place of its own: no burst.
+    // One tick for the stall, and the next at its own scheduled time: no burst.
     expect(beats[3]! - beats[1]!).toBeGreaterThanOrEqual(step);
   });
 
-  test("a beat that throws does not end the beating", async () => {
+  test("every continues after a callback throws", async () => {
     const seen: unknown[] = [];
     const caught = (error: unknown): void => void seen.push(error);
     const before = process.listeners("uncaughtException");
@@ -114,7 +114,7 @@ describe("NodeClock", () => {
     }
   });
 
-  test("defer runs after what has arrived, in order", async () => {
+  test("defer runs callbacks in order, after pending events", async () => {
     const ran: string[] = [];
     await new Promise<void>((resolve) => {
       clock.defer(() => void ran.push("first"));
@@ -124,7 +124,7 @@ describe("NodeClock", () => {
     expect(ran).toEqual(["microtask", "first", "second"]);
   });
 
-  test("timers hold the process until they are cancelled", () => {
+  test("timers keep the process alive until they are cancelled", () => {
     const timers = (): number => process.getActiveResourcesInfo().filter((name) => name === "Timeout").length;
     const before = timers();
     const held = [clock.after(60_000, () => {}), clock.every(60_000, () => {})];

@@ -1,4 +1,7 @@
-/** Opens a database, writes enough that LevelDB makes and drops tables, and holds it until it is killed. */
+/**
+ * Opens a database, writes enough that LevelDB creates and deletes tables, and keeps it open until the process is
+ * killed.
+ */
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 
 const [root, path] = process.argv.slice(2);

@@ -1,4 +1,4 @@
-/** JSON Web Tokens: the examples of RFC 7515, each algorithm, and what must be refused. */
+/** JSON Web Tokens: the examples of RFC 7515, each algorithm, and tokens that must be rejected. */
 import { createHmac, createPublicKey, generateKeyPairSync, type KeyObject, sign } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,7 +19,7 @@ const pemOf = (key: KeyObject): string => key.export({ type: "spki", format: "pe
 const encoded = (value: object): string => Buffer.from(JSON.stringify(value)).toString("base64url");
 const CLAIMS = { username: "ann", exp: 1 };
 
-/** Signs as a program would that has the private key. */
+/** Signs like an application that has the private key. */
 function signed(header: object, by: (content: Buffer) => Buffer): string {
   const content = `${encoded(header)}.${encoded(CLAIMS)}`;
   return `${content}.${by(Buffer.from(content)).toString("base64url")}`;
@@ -56,7 +56,7 @@ const EXAMPLES: readonly [name: string, key: string | Buffer, head: string, sign
   ],
 ];
 
-test.each(EXAMPLES)("the RFC's example for %s is read", (_, key, head, signature) => {
+test.each(EXAMPLES)("verifies the RFC's example for %s", (_, key, head, signature) => {
   const read = readerOf(key);
   expect(read(`${head}.${PAYLOAD}.${signature}`)).toMatchObject({ iss: "joe", exp: 1_300_819_380 });
   expect(read(`${head}.${PAYLOAD.replace("eyJpc3", "eyJpc2")}.${signature}`)).toBeUndefined();
@@ -68,7 +68,7 @@ test.each([
   ["EdDSA", ed, (content: Buffer) => sign(null, content, ed.privateKey)],
   ["Ed25519", ed, (content: Buffer) => sign(null, content, ed.privateKey)],
   ["ES512", p521, (content: Buffer) => sign("sha512", content, { key: p521.privateKey, dsaEncoding: "ieee-p1363" })],
-] as const)("%s is read, also with the key of somebody else before it in the file", (alg, keys, by) => {
+] as const)("verifies %s, even if another key precedes its key in the file", (alg, keys, by) => {
   const read = readerOf(pemOf(ec.publicKey) + pemOf(keys.publicKey));
   expect(read(signed({ alg }, by))).toEqual(CLAIMS);
 });
@@ -98,13 +98,13 @@ test.each([
   expect(readerOf(SECRET, expected)(signedClaims(claims))).toEqual(isAccepted ? claims : undefined);
 });
 
-test.each(["\n", "\r\n", ""])("a secret ends where its line does (%j)", (end) => {
+test.each(["\n", "\r\n", ""])("a secret excludes its line ending (%j)", (end) => {
   const secret = "a secret of at least thirty-two bytes";
   const by = (content: Buffer): Buffer => createHmac("sha256", secret).update(content).digest();
   expect(readerOf(secret + end)(signed({ alg: "HS256" }, by))).toEqual(CLAIMS);
 });
 
-test("what the key has not signed in its own way is refused", () => {
+test("rejects a token that the key did not sign with its own algorithm", () => {
   const pem = pemOf(rsa.publicKey);
   const read = readerOf(pem);
   const byRsa = (content: Buffer): Buffer => sign("sha256", content, rsa.privateKey);
@@ -132,14 +132,14 @@ test.each([
   ["a short secret", "secret\n", /32 bytes/],
   ["a key of another kind", pemOf(generateKeyPairSync("x25519").publicKey), /x25519/],
   ["a broken key", "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----", /no key for JSON Web Tokens/],
-  // Whoever knows a public key could sign with it if it counted as a secret.
+  // If a public key counted as an HMAC secret, anyone who knows it could sign tokens.
   ["half a key", pemOf(rsa.publicKey).slice(0, 300), /PEM/],
   ["an issuer's JSON Web Key Set", JSON.stringify({ keys: [rsa.publicKey.export({ format: "jwk" })] }, null, 2), /PEM/],
   ["a key that is written as UTF-16 without a mark", Buffer.from(pemOf(rsa.publicKey), "utf16le"), /PEM/],
   ["a public key as DER", rsa.publicKey.export({ type: "spki", format: "der" }), /PEM/],
   ["a public key as PKCS #1", rsa.publicKey.export({ type: "pkcs1", format: "der" }), /PEM/],
   ["a public key of SSH", `ssh-ed25519 ${"A".repeat(68)} ann@example`, /PEM/],
-])("%s is refused when the member starts", (_, content, message) => {
+])("%s is rejected at startup", (_, content, message) => {
   expect(() => readerOf(content)).toThrow(
     expect.objectContaining({ code: "BAD_CONFIG", message: expect.stringMatching(message) }),
   );

@@ -1,4 +1,4 @@
-/** LevelDB's log file, read without LevelDB. test/unit/conformance/disk.ts has the records around the ends of blocks. */
+/** Parses LevelDB's log file without LevelDB. test/unit/conformance/disk.ts covers records at block boundaries. */
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -7,7 +7,7 @@ import { LevelDbLog } from "../../../src/platform/node/leveldb-log.ts";
 import { recordKey } from "../../../src/storage/wal-record.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
-test("the log of a database is searched in short steps, and up to the last batch that is whole", async () => {
+test("scans a database's log in short steps, up to the last complete batch", async () => {
   const root = temporaryDir();
   const database = await new NodeDisk(root).openDatabase("d", { create: true, writeBufferBytes: 64 << 20 });
   const bytesOf = (record: number): Uint8Array => new Uint8Array(record % 100).fill(record);

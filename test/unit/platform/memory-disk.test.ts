@@ -1,4 +1,6 @@
-/** The faults of the disk in memory: what tests and the simulator rely on when they say that something was survived. */
+/**
+ * Fault injection of the in-memory disk. Tests and the simulator rely on it when they claim that a fault was survived.
+ */
 import { describe, expect, test } from "vitest";
 import type { Database, DatabaseOp } from "../../../src/platform/disk.ts";
 import { type KeepUnsynced, MemoryDisk, type MemoryDiskOptions } from "../../../src/platform/memory-disk.ts";
@@ -31,7 +33,7 @@ async function halfSynced(disk: MemoryDisk): Promise<Database> {
   return database;
 }
 
-/** Distinct outcomes of `count` runs that differ by their chance alone. */
+/** The distinct outcomes of `count` runs that differ only in their seed. */
 async function outcomes(count: number, run: (disk: MemoryDisk) => Promise<unknown>): Promise<Set<string>> {
   const seen = new Set<string>();
   for (let n = 0; n < count; n++) seen.add(JSON.stringify(await run(newDisk(n).disk)));
@@ -46,25 +48,25 @@ const afterCrash =
     return (await contents(disk)).map(([key]) => key);
   };
 
-describe(`a power cut (seed ${seed})`, () => {
-  test("none: only what was synced is there", async () => {
+describe(`power loss (seed ${seed})`, () => {
+  test("none: only synced writes survive", async () => {
     expect(await outcomes(5, afterCrash("none"))).toEqual(new Set(["[0]"]));
   });
 
-  test("prefix: what was written up to some point", async () => {
+  test("prefix: a prefix of the unsynced writes survives", async () => {
     const seen = await outcomes(40, afterCrash("prefix"));
     for (const one of seen) expect(JSON.parse(one)).toEqual(JSON.parse(one).map((_: number, i: number) => i));
     expect(seen.size).toBeGreaterThan(4);
   });
 
-  test("holes: any of it", async () => {
+  test("holes: any subset of the unsynced writes survives", async () => {
     const seen = await outcomes(40, afterCrash("holes"));
     for (const one of seen) expect(JSON.parse(one)[0]).toBe(0);
     const holed = [...seen].filter((one) => JSON.parse(one).some((key: number, i: number) => key !== i));
     expect(holed.length).toBeGreaterThan(10);
   });
 
-  test("an older write never undoes a younger one", async () => {
+  test("an older write never undoes a newer one", async () => {
     const seen = await outcomes(30, async (disk) => {
       const database = await disk.openDatabase("d", { create: true });
       await database.batch([put(1, 1)], { sync: false });
@@ -75,7 +77,7 @@ describe(`a power cut (seed ${seed})`, () => {
     expect(seen).toEqual(new Set(["[[1,2]]"]));
   });
 
-  test("a batch is all or nothing, also while it is under way", async () => {
+  test("a batch is atomic, even while in flight", async () => {
     const seen = await outcomes(30, async (disk) => {
       const database = await disk.openDatabase("d", { create: true });
       void database.batch([put(1, 1), put(2, 2), put(3, 3)], { sync: true });
@@ -85,7 +87,7 @@ describe(`a power cut (seed ${seed})`, () => {
     expect(seen).toEqual(new Set(["0", "3"]));
   });
 
-  test("a write to a file may tear, a synced one does not", async () => {
+  test("an unsynced file write may be torn, but a synced one is not", async () => {
     const read = async (disk: MemoryDisk): Promise<number[]> => {
       const file = await disk.openFile("f", { create: false });
       return [...(await file.read())];
@@ -101,7 +103,7 @@ describe(`a power cut (seed ${seed})`, () => {
     expect(seen).toEqual(new Set(["[1,1,1,1]", "[2,1,1,1]", "[2,2,1,1]", "[2,2,2,1]"]));
   });
 
-  test("names: what was made, moved or removed and completed stays so; a removal under way leaves anything", async () => {
+  test("completed creations, renames and removals are durable; a removal in flight may leave anything", async () => {
     const { disk } = newDisk();
     await (await disk.openDatabase("a", { create: true })).close();
     await disk.rename("a", "b");
@@ -124,7 +126,7 @@ describe(`a power cut (seed ${seed})`, () => {
     expect(seen).toEqual(new Set(['"whole"', '"missing"']));
   });
 
-  test("calls of the former life never settle and touch nothing", async () => {
+  test("calls from before the crash never settle and have no effect", async () => {
     const { disk, clock } = newDisk();
     const database = await halfSynced(disk);
     const file = await disk.openFile("f", { create: true, sizeBytes: 2 });
@@ -145,7 +147,7 @@ describe(`a power cut (seed ${seed})`, () => {
     expect(settled).toBe(0);
   });
 
-  test("chance decides when nobody asks, and the seed decides chance", async () => {
+  test("the default mode is random, and determined by the seed", async () => {
     const run = async (n: number): Promise<string> => {
       const { disk } = newDisk(n);
       await halfSynced(disk);
@@ -162,7 +164,7 @@ describe(`a power cut (seed ${seed})`, () => {
 });
 
 describe("kill -9", () => {
-  test("what was completed is there, locks fall, nothing became durable by it", async () => {
+  test("completed writes remain but are not made durable, and locks are released", async () => {
     const { disk } = newDisk();
     const database = await halfSynced(disk);
     void database;
@@ -176,7 +178,7 @@ describe("kill -9", () => {
     expect((await contents(again)).length).toBe(9);
   });
 
-  test("a call under way happened or did not", async () => {
+  test("a call in flight is applied fully or not at all", async () => {
     const seen = await outcomes(20, async (disk) => {
       const database = await disk.openDatabase("d", { create: true });
       void database.batch([put(1, 1), put(2, 2)], { sync: true });
@@ -186,7 +188,7 @@ describe("kill -9", () => {
     expect(seen).toEqual(new Set(["0", "2"]));
   });
 
-  test("opening makes durable what it finds, as LevelDB's recovery does: content and names", async () => {
+  test("opening makes existing content and names durable, as LevelDB's recovery does", async () => {
     const { disk } = newDisk();
     await halfSynced(disk);
     disk.release();
@@ -208,7 +210,7 @@ describe("kill -9", () => {
 });
 
 describe("slow and full disks", () => {
-  test("calls take their time, one after another", async () => {
+  test("calls have latency and run sequentially", async () => {
     const { disk, clock } = newDisk(0, { syncMs: 10, writeMs: 2, readMs: 1 });
     const database = await disk.openDatabase("d", { create: true });
     expect(clock.now()).toBe(10);
@@ -219,7 +221,7 @@ describe("slow and full disks", () => {
     expect(clock.now()).toBe(21);
   });
 
-  test("a stall holds completions for a time, or until it ends", async () => {
+  test("a stall delays completions for a duration, or until it is lifted", async () => {
     const { disk, clock } = newDisk();
     const database = await disk.openDatabase("d", { create: true });
     disk.stall(500);
@@ -232,14 +234,14 @@ describe("slow and full disks", () => {
     });
     for (let turn = 0; turn < 10; turn++) await new Promise<void>((resolve) => clock.after(100, resolve));
     expect(done).toBe(false);
-    // Point reads are LevelDB's from memory: they show that it has not happened.
+    // As in LevelDB, point reads come from memory. They show that the write is not applied yet.
     expect(database.getSync(bytes(2))).toBeUndefined();
     disk.stall(false);
     await writing;
     expect(database.getSync(bytes(2))).toEqual(bytes(2));
   });
 
-  test("a full disk refuses by name, until there is room", async () => {
+  test("a full disk fails with DISK_FULL until there is space", async () => {
     const { disk } = newDisk();
     const database = await disk.openDatabase("d", { create: true });
     disk.fillUp(3);
@@ -252,7 +254,7 @@ describe("slow and full disks", () => {
     await database.batch([put(3, 3)], { sync: true });
   });
 
-  test("a write that failed happened or did not, and only below the path asked for", async () => {
+  test("a failed write may or may not be applied, and only writes below the given path fail", async () => {
     const seen = await outcomes(20, async (disk) => {
       const database = await disk.openDatabase("d", { create: true });
       const other = await disk.openDatabase("e", { create: true });
@@ -267,8 +269,8 @@ describe("slow and full disks", () => {
   });
 });
 
-describe("damage", () => {
-  test("a flip changes one bit for good, below the path asked for, and says where", async () => {
+describe("corruption", () => {
+  test("a flip permanently changes one bit below the given path, and reports where", async () => {
     const seen = await outcomes(10, async (disk) => {
       const database = await halfSynced(disk);
       await database.close();
@@ -289,7 +291,7 @@ describe("damage", () => {
   });
 });
 
-test("each changing call shows its beginning and its end", async () => {
+test("each mutating call reports its start and its end", async () => {
   const { disk } = newDisk();
   const steps: string[] = [];
   disk.onStep = (what, path) => steps.push(`${what} ${path}`);

@@ -1,4 +1,4 @@
-/** What only the real disk has: LevelDB's files, the file system, other processes. */
+/** Behaviour that only the real disk has: LevelDB's files, the file system, other processes. */
 import { execFile } from "node:child_process";
 import { existsSync, renameSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, stat, statfs, symlink, truncate, writeFile } from "node:fs/promises";
@@ -20,7 +20,7 @@ beforeEach(() => {
 const key = (n: number): Uint8Array => encodeUtf8(`key ${String(n).padStart(6, "0")}`);
 const KEYS = 400;
 
-/** Each opening turns the log of the last life into a table. */
+/** Each open converts the previous run's log into a table. */
 async function build(tables: number): Promise<void> {
   await (await disk.openDatabase("d", { create: true })).close();
   for (let n = 0; n <= tables; n++) {
@@ -50,13 +50,13 @@ const opening = async (): Promise<void> => {
 };
 
 describe("a table", () => {
-  test("with a wrong byte anywhere is damage at every opening: data, filter, index, footer", async () => {
+  test("with a wrong byte in its data, filter, index or footer is corrupt at every open", async () => {
     await build(2);
     const [name] = await tablesIn();
     const file = join(root, "d", name!);
     const { size } = await stat(file);
     const whole = await readFile(file);
-    // The footer pads the places of its two indexes with zeros that nobody reads.
+    // The footer pads the offsets of its two indexes with zeros that are never read.
     const places = [
       ...Array.from({ length: 60 }, (_, i) => Math.floor((i * (size - 48)) / 60)),
       size - 1,
@@ -86,7 +86,7 @@ describe("a table", () => {
     expect(await readdir(join(root, "d"))).toEqual(files);
   });
 
-  test("that is gone, empty or cut short is damage", async () => {
+  test("that is missing, empty or truncated is corrupt", async () => {
     await build(2);
     const file = join(root, "d", (await tablesIn())[0]!);
     const whole = await readFile(file);
@@ -120,7 +120,7 @@ describe("a database", () => {
     }
   });
 
-  test("that may not be looked at is a failure, not damage", async () => {
+  test("that cannot be accessed is an I/O failure, not corruption", async () => {
     await mkdir(join(root, "d"));
     await symlink("CURRENT", join(root, "d", "CURRENT"));
     await expect(opening()).rejects.toMatchObject({ code: "DISK_FAILED", details: { reason: "failed" } });
@@ -149,7 +149,7 @@ describe("a database", () => {
     await opening();
   });
 
-  test("comes out of an iterator in parts of some tens of kilobytes, however many records are asked for", async () => {
+  test("is iterated in batches of tens of kilobytes, however many records are requested", async () => {
     const database = await disk.openDatabase("d", { create: true });
     const value = new Uint8Array(8 << 10);
     const ops = Array.from({ length: 60 }, (_, i) => ({ kind: "put" as const, key: key(i), value }));
@@ -165,7 +165,7 @@ describe("a database", () => {
     await database.close();
   });
 
-  test("is built under another name: what a crash left of an attempt is no database", async () => {
+  test("is built under a temporary name, so a crash leaves no partial database", async () => {
     await mkdir(join(root, "d.new"), { recursive: true });
     await writeFile(join(root, "d.new", "CURRENT"), "MANIFEST-000001\n");
     expect(await disk.exists("d")).toBe(false);
@@ -179,7 +179,7 @@ describe("files and the file system", () => {
     ["a database", () => disk.openDatabase("log/2", { create: true })],
     ["a file", () => disk.openFile("files/1", { create: true })],
     ["a directory", () => disk.makeDirectory("log/3")],
-  ])("%s whose data directory is moved meanwhile is not made at the old place", async (_, make) => {
+  ])("%s is not created at the old path if the data directory is moved meanwhile", async (_, make) => {
     const lock = await disk.lock();
     const moved = `${root}.moved`;
     const making = make();
@@ -193,7 +193,7 @@ describe("files and the file system", () => {
     }
   });
 
-  test("a write without room is DISK_FULL", async () => {
+  test("a write without free space is DISK_FULL", async () => {
     // The device that is always full.
     await symlink(join("/", "dev", "full"), join(root, "f"));
     const file = await disk.openFile("f", { create: false });
@@ -201,7 +201,7 @@ describe("files and the file system", () => {
     await file.close();
   });
 
-  test("a file system whose names are not durable with a file's fsync is named in one warning", async () => {
+  test("warns once about a file system where a file's fsync does not persist its name", async () => {
     expect([0xef53, 0x58465342, 0x9123683e].map(isTrustedFileSystem)).toEqual([true, true, true]);
     expect([0x01021994, 0x794c7630, 0x6969, 0].map(isTrustedFileSystem)).toEqual([false, false, false, false]);
     const warnings: object[] = [];
@@ -212,7 +212,7 @@ describe("files and the file system", () => {
     expect(warnings.length).toBe(isTrustedFileSystem((await statfs(root)).type) ? 0 : 1);
   });
 
-  test("nothing is touched before the first call, and directories are made when something is put into them", async () => {
+  test("touches nothing before the first call, and creates directories lazily", async () => {
     const deep = new NodeDisk(join(root, "x", "y"));
     expect(await deep.list("")).toEqual([]);
     expect(await deep.exists("z")).toBe(false);
@@ -228,7 +228,7 @@ test("a database whose log cannot be read does not open, and keeps the log", asy
   await database.batch([{ kind: "put", key: key(1), value: key(2) }], { sync: true });
   await database.close();
   const log = join(root, "d", (await readdir(join(root, "d"))).find((name) => name.endsWith(".log"))!);
-  // Root may read every file, so the log becomes a link whose target is away for a while.
+  // Root can read every file, so replace the log with a symlink whose target is temporarily missing.
   renameSync(log, join(root, "away"));
   await symlink(join(root, "back"), log);
   await expect(disk.openDatabase("d", { create: false })).rejects.toMatchObject({ code: "DISK_FAILED" });

@@ -21,7 +21,7 @@ describe("NodeRandom", () => {
     expect(low).toBeLessThan(5_500);
   });
 
-  test("bytes are handed out once, over the pool's end, and belong to the caller", () => {
+  test("bytes are never reused, even across a pool refill, and belong to the caller", () => {
     const random = new NodeRandom();
     const seen = new Set<string>();
     const kept: Uint8Array[] = [];
@@ -41,8 +41,8 @@ describe("NodeRandom", () => {
   });
 });
 
-describe("the machine's world", () => {
-  test("checksums are those of pure code", () => {
+describe("nodeWorld", () => {
+  test("checksums match the pure JavaScript implementation", () => {
     const bytes = Uint8Array.from({ length: 300 }, (_, i) => i * 7);
     expect(nodeChecksum(bytes)).toBe(crc32(bytes));
     expect(nodeChecksum(bytes.subarray(9), nodeChecksum(bytes.subarray(0, 9)))).toBe(zlibCrc32(bytes));

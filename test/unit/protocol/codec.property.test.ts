@@ -1,4 +1,4 @@
-/** Laws of the codec: what goes out comes in again, and whatever else comes in is refused by name. */
+/** Properties of the codec: messages round-trip, and any other input is rejected with a specific error. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -28,7 +28,7 @@ import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
 
-/** In the middle of a message, as in a frame. */
+/** Embeds the bytes in a larger buffer, as in a frame. */
 function within(bytes: Uint8Array): { readonly message: Uint8Array; readonly start: number } {
   const message = new Uint8Array(7 + bytes.length).fill(0x93, 0, 7);
   message.set(bytes, 7);
@@ -62,13 +62,13 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("gives the same of a watch stream", () => {
+  test("gives the same watch request and response", () => {
     fc.assert(
       fc.property(anyWatchRequest, anyWatchResponse, anyStamp, (request, response, other) => {
         const asked = Uint8Array.from(encodeWatchRequest(request));
         const told = Uint8Array.from(encodeWatchResponse(response, other));
         const [decodedRequest, decodedResponse] = [decodeWatchRequest(asked), decodeWatchResponse(told, other)];
-        // What is decoded is a copy: what happens to the frame afterwards does not reach it.
+        // The decoded value is a copy, so later changes to the frame do not affect it.
         asked.fill(0xee);
         told.fill(0xee);
         expect(decodedRequest).toStrictEqual(request);
@@ -80,7 +80,7 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("gives the same error, but for its cause", () => {
+  test("gives the same error, except for its cause", () => {
     fc.assert(
       fc.property(anyError, (error) => {
         const decoded = decodeError(Uint8Array.from(encodeError(error)));
@@ -94,7 +94,7 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("copies: what happens to the frame afterwards reaches no key and no value", () => {
+  test("copies keys and values, so later changes to the frame do not affect them", () => {
     fc.assert(
       fc.property(anyRequest, anyResponse, (request, response) => {
         for (const [bytes, decode, expected] of [
@@ -102,7 +102,7 @@ describe(`decode after encode (seed ${seed})`, () => {
           [Uint8Array.from(encodeResponse(response)), decodeResponse, response],
         ] as const) {
           const decoded = decode(bytes);
-          // A put goes into the log in the turn in which it came, so its bytes are views.
+          // A put enters the log in the event loop iteration in which it arrives, so its bytes are views.
           if (request.kind === "put" && decode === decodeRequest) continue;
           bytes.fill(0xee);
           expect(decoded).toStrictEqual(expected);
@@ -122,7 +122,7 @@ describe(`decode after encode (seed ${seed})`, () => {
   });
 });
 
-/** Every way in, with the only errors that may come out of it. */
+/** Every decoder, with the only errors that it may throw. */
 const DECODERS: readonly (readonly [string, (bytes: Uint8Array) => unknown, (error: unknown) => boolean])[] = [
   [
     "decodeRequest",
@@ -160,8 +160,8 @@ describe(`hostile bytes (seed ${seed})`, () => {
     fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), survives), { seed, numRuns: 2_000 });
   });
 
-  test("nor do bytes that look like messages", () => {
-    // Few tokens, so that arrays, records, extensions and lengths meet.
+  test("bytes that resemble messages never crash a decoder", () => {
+    // Few distinct tokens, so that arrays, records, extensions and lengths combine.
     const token = fc.constantFrom(
       ...[
         0x90, 0x91, 0x92, 0x95, 0x9f, 0xc0, 0xc4, 0xc6, 0xc7, 0xcf, 0xd4, 0xdd, 0x80, 0x81, 0x40, 0x72, 0x01, 0x02,
@@ -180,7 +180,7 @@ describe(`hostile bytes (seed ${seed})`, () => {
     );
   });
 
-  test("nor does a message with a byte changed, cut off or appended; and it is decoded or refused as a whole", () => {
+  test("a modified, truncated or extended message is decoded or rejected as a whole, without a crash", () => {
     const damage = fc.record({
       at: fc.nat(500),
       byte: fc.nat(255),
@@ -208,7 +208,7 @@ describe(`hostile bytes (seed ${seed})`, () => {
     );
   });
 
-  test("a request that was cut or continued is never taken for another", () => {
+  test("a truncated or extended request is never mistaken for another", () => {
     fc.assert(
       fc.property(anyRequest, fc.nat(500), fc.uint8Array({ minLength: 1, maxLength: 3 }), (request, keep, more) => {
         const bytes = Uint8Array.from(encodeRequest(request));

@@ -286,18 +286,18 @@ const WATCH_RESPONSES: Readonly<Record<string, WireWatchResponse>> = {
 };
 
 describe("watch streams", () => {
-  test.each(Object.entries(WATCH_REQUESTS))("%s comes out as it went in", (_, request) => {
+  test.each(Object.entries(WATCH_REQUESTS))("%s round-trips", (_, request) => {
     expect(decodeWatchRequest(Uint8Array.from(encodeWatchRequest(request)))).toStrictEqual(request);
   });
 
-  test.each(Object.entries(WATCH_RESPONSES))("%s comes out as it went in", (_, response) => {
+  test.each(Object.entries(WATCH_RESPONSES))("%s round-trips with and without a stamp", (_, response) => {
     expect(decodeWatchResponse(Uint8Array.from(encodeWatchResponse(response)))).toStrictEqual(response);
     const stamped = Uint8Array.from(encodeWatchResponse(response, stamp));
     expect(decodeWatchResponse(stamped, stamp)).toStrictEqual(response);
     expect(() => decodeWatchResponse(stamped)).toThrow("no cluster id");
   });
 
-  test("what goes to many is the same bytes as if each were alone, the events encoded once", () => {
+  test("a fan-out encodes its events once, with the same bytes as separate responses", () => {
     const shared = new SharedEvents();
     for (const { header, ...news } of Object.values(WATCH_RESPONSES)) {
       const parts = [1, 2, 3].map((watchId) => {
@@ -310,7 +310,7 @@ describe("watch streams", () => {
     }
     const twice = [1, 2].map(() => shared.encode(WATCH_RESPONSES.events!, stamp)[1].length);
     shared.clear();
-    // A message on its own is made in one piece.
+    // A message for a single watcher is encoded in one piece.
     expect(shared.encode(WATCH_RESPONSES.events!, stamp)[1]).toHaveLength(0);
     expect(twice.at(-1)).toBeGreaterThan(0);
   });
@@ -323,7 +323,7 @@ describe("watch streams", () => {
     ["too much", [1, key, ...new Array(11).fill(null)]],
     ["a cancel without an id", [2]],
     ["progress with something", [3, 1]],
-  ])("refuses a request with %s as INVALID_REQUEST, rejected", (_, fields) => {
+  ])("rejects a request with %s as INVALID_REQUEST, outcome rejected", (_, fields) => {
     const error = thrown(() => decodeWatchRequest(Uint8Array.from(pack(fields))));
     expect(error).toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
   });
@@ -336,7 +336,7 @@ describe("watch streams", () => {
     ["an event with too much", [1n, 1n, 7, 3, 0, 0, [[0, put, put, put]]]],
     ["a reason that is no text", [1n, 1n, 7, 3, 0, 0, [], 1, 1]],
     ["too much", [1n, 1n, 7, 3, 0, 0, [], 1, "", 1]],
-  ])("refuses news with %s", (_, fields) => {
+  ])("rejects a response with %s", (_, fields) => {
     expect(() => decodeWatchResponse(Uint8Array.from(pack(fields)))).toThrow(RangeError);
   });
 });
@@ -403,7 +403,7 @@ function mapValues<T>(
 }
 
 describe("decodeRequest", () => {
-  test.each(Object.entries(REQUESTS))("%s comes out as it went in", (_, request) => {
+  test.each(Object.entries(REQUESTS))("%s round-trips", (_, request) => {
     expect(decodeRequest(Uint8Array.from(encodeRequest(request)))).toStrictEqual(request);
   });
 
@@ -450,7 +450,7 @@ describe("decodeRequest", () => {
     ["a leader key whose revision is negative", [WIRE.request.resign, [key, key, -9, 5n]]],
     ["a date", [WIRE.request.compact, new Date(0), false]],
   ];
-  test.each(table)("refuses %s as INVALID_REQUEST, rejected", (_, fields) => {
+  test.each(table)("rejects %s as INVALID_REQUEST, outcome rejected", (_, fields) => {
     const error = thrown(() => decodeRequest(Uint8Array.from(pack(fields))));
     expect(error).toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
     expect(error.message).toMatch(/^quorate: the request is malformed: ./);
@@ -462,11 +462,11 @@ describe("decodeRequest", () => {
     ["bundled strings", [0x91, 0xd6, 0x62, 0x00, 0x00, 0x00, 0x01]],
     ["a short float", [0x92, 0x05, 0xca, 0x3f, 0x80, 0x00, 0x00]],
     ["the byte that msgpack never uses", [0x91, 0xc1]],
-  ])("refuses %s, which the library would decode", (_, bytes) => {
+  ])("rejects %s, which the library would decode", (_, bytes) => {
     expect(thrown(() => decodeRequest(Uint8Array.from(bytes))).message).toMatch(/expected|unknown|fields/);
   });
 
-  test("a short message that asks for a long array allocates nothing", () => {
+  test("a short message that declares a long array allocates nothing", () => {
     const long = Uint8Array.of(
       0x93,
       WIRE.request.memberUpdate,
@@ -492,7 +492,7 @@ describe("decodeRequest", () => {
     expect(process.memoryUsage().heapUsed - before).toBeLessThan(64 << 20);
   });
 
-  test("a tower of transactions ends in an error, not in a stack overflow", () => {
+  test("deeply nested transactions cause an error, not a stack overflow", () => {
     const floor = [0x94, WIRE.request.txn, 0x90, 0x91];
     const tower = Uint8Array.from({ length: 1 << 20 }, (_, i) => floor[i % floor.length]!);
     const error = thrown(() => decodeRequest(tower));
@@ -519,11 +519,11 @@ describe("encodeRequest", () => {
     ],
     ["a txn without branches", { kind: "txn" }, "INVALID_REQUEST"],
     ["a lease beyond 64 bits", { kind: "put", key, value, lease: 2n ** 70n }, "INVALID_REQUEST"],
-  ])("%s is refused before it leaves", (_, request, code) => {
+  ])("%s is rejected before it is sent", (_, request, code) => {
     expect(thrown(() => encodeRequest(request as Request))).toMatchObject({ code, outcome: "rejected" });
   });
 
-  test("a txn within txns without end is refused before it leaves", () => {
+  test("a cyclic txn is rejected before it is sent", () => {
     const endless: { kind: "txn"; compare: []; success: TxnRequest[]; failure: [] } = {
       kind: "txn",
       compare: [],
@@ -558,7 +558,7 @@ describe("encodeRequest", () => {
 });
 
 describe("decodeResponse", () => {
-  test.each(Object.entries(RESULTS))("%s comes out as it went in", (_, result) => {
+  test.each(Object.entries(RESULTS))("%s round-trips", (_, result) => {
     expect(decodeResponse(Uint8Array.from(encodeResponse({ header, result })))).toStrictEqual({ header, result });
   });
 
@@ -576,13 +576,13 @@ describe("decodeResponse", () => {
     ["a status within a txn", [1n, 2n, 7, 3, [WIRE.result.txn, 7, true, [[WIRE.result.status]]]]],
     ["too many fields", [1n, 2n, 7, 3, put, 1]],
   ];
-  test.each(table)("refuses %s with a RangeError", (_, fields) => {
+  test.each(table)("rejects %s with a RangeError", (_, fields) => {
     expect(() => decodeResponse(Uint8Array.from(pack(fields)), undefined)).toThrow(RangeError);
   });
 });
 
 describe("decodeError", () => {
-  test("a name out of Object's own is a detail like any other", () => {
+  test("a detail named like an Object.prototype property is an ordinary detail", () => {
     const details = Object.fromEntries([
       ["__proto__", "x"],
       ["constructor", 1],
@@ -601,7 +601,7 @@ describe("decodeError", () => {
     ["a detail that is nil", [1, 0, null, ["a", null]]],
     ["a bigint that is none", [1, 0, null, ["a", ["0x1"]]]],
     ["a bigint in too many parts", [1, 0, null, ["a", ["1", "2"]]]],
-  ] as const)("refuses %s with a RangeError", (_, fields) => {
+  ] as const)("rejects %s with a RangeError", (_, fields) => {
     expect(() => decodeError(Uint8Array.from(pack(fields)))).toThrow(RangeError);
   });
 });
@@ -609,12 +609,12 @@ describe("decodeError", () => {
 describe("the handshake", () => {
   const hello = { ...stamp, maxMessageBytes: 5, maxCalls: 6, maxCallBytes: 7 };
 
-  test("tells version, ids and limits", () => {
+  test("carries version, ids and limits", () => {
     expect(decodeClientHello(Uint8Array.from(encodeClientHello(9)))).toBe(9);
     expect(decodeServerHello(Uint8Array.from(encodeServerHello(hello)))).toStrictEqual(hello);
   });
 
-  test("another version of the server is named, whatever follows it", () => {
+  test("reports a different server version, whatever follows it", () => {
     const other = Uint8Array.from(pack(["quorate", 2, "all", "else"]));
     expect(thrown(() => decodeServerHello(other))).toMatchObject({
       code: "PROTOCOL_VERSION",
@@ -624,14 +624,14 @@ describe("the handshake", () => {
     });
   });
 
-  test("later versions may say more", () => {
+  test("later versions may add fields", () => {
     expect(decodeClientHello(Uint8Array.from(pack(["quorate", 2, { compression: true }].slice(0, 2))))).toBe(2);
     expect(decodeServerHello(Uint8Array.from(pack(["quorate", 1, 1n, 2n, 3, 4, 5, "more"])))).toMatchObject({
       maxCalls: 4,
     });
   });
 
-  test("whoever speaks another protocol altogether is not taken for one of ours", () => {
+  test("rejects a different protocol", () => {
     expect(() => decodeClientHello(encodeUtf8("GET / HTTP/1.1"))).toThrow(RangeError);
     expect(() => decodeServerHello(Uint8Array.from(pack(["redis", 1])))).toThrow("not a hello message");
   });

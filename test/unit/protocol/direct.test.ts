@@ -1,4 +1,7 @@
-/** Messages written and read by hand are those of the tables (src/protocol/request-table.ts), and each request stays as it is. */
+/**
+ * The fast path encodes and decodes like the tables (src/protocol/request-table.ts), and never overwrites an encoded
+ * request.
+ */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
@@ -48,7 +51,7 @@ function expectAnswer(written: Uint8Array, at: number, raftTerm: number, result:
   expect(Buffer.compare(written, pack([null, null, at, raftTerm, RESULTS.write(result)]))).toBe(0);
 }
 
-/** The same tables, with nothing read by hand. */
+/** The same tables without the fast path. */
 const ANSWERS = new Messages<Result>("kind of result", undefined, RESULTS.table);
 const QUESTIONS = new Messages<Request>("kind of request", undefined, REQUESTS.table);
 
@@ -63,7 +66,7 @@ function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, ta
   expect(read).toEqual(wanted);
 }
 
-test(`answers have the bytes of the tables (seed ${seed})`, () => {
+test(`responses encode to the same bytes as with the tables (seed ${seed})`, () => {
   const answers = fc.array(fc.tuple(counter, counter, fc.oneof(range, put)), { minLength: 1, maxLength: 10 });
   fc.assert(
     fc.property(answers, (given) => {
@@ -80,13 +83,13 @@ test(`answers have the bytes of the tables (seed ${seed})`, () => {
   expectAnswer(writeResponse(1, 1, long)!, 1, 1, long);
 });
 
-test("a request stays as it is while others are written", () => {
+test("an encoded request is not overwritten by later ones", () => {
   const puts = [1, 2, 3].map((fill): Request => ({ kind: "put", key: Uint8Array.of(fill), value: new Uint8Array(9) }));
   const written = puts.map((put) => writeRequest(put)!);
   for (const [i, put] of puts.entries()) expect(Buffer.compare(written[i]!, pack(REQUESTS.write(put)))).toBe(0);
 });
 
-test(`requests have the bytes of the tables, or are left to them (seed ${seed})`, () => {
+test(`requests encode to the same bytes as with the tables, or fall back to them (seed ${seed})`, () => {
   const plain = fc.oneof(
     fc.tuple(bytes, bytes).map(([key, value]): Request => ({ kind: "put", key, value })),
     bytes.map((key): Request => ({ kind: "range", key })),
@@ -103,7 +106,7 @@ test(`requests have the bytes of the tables, or are left to them (seed ${seed})`
   );
 });
 
-test("keys and values that are no bytes are left to the tables, which refuse them", () => {
+test("keys and values that are not bytes fall back to the tables, which reject them", () => {
   const key = Uint8Array.of(97);
   for (const wrong of ["abc", 5, null, undefined, [1, 2], {}, new Uint16Array(2), new DataView(new ArrayBuffer(2))]) {
     const requests = [

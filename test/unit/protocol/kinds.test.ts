@@ -1,4 +1,4 @@
-/** A row of request-table.ts that lacks something does not compile. `npm run typecheck` reads the expected errors below. */
+/** An incomplete row of request-table.ts does not compile. `npm run typecheck` checks the expected errors below. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { flag, key, optional, rangeEnd, text } from "../../../src/protocol/fields.ts";
@@ -61,7 +61,7 @@ test.each<[string, Request, readonly string[]]>([
   expect([`changes ${changes}`, ...held]).toEqual(expected);
 });
 
-test("a kind that does not exist is refused by name", () => {
+test("rejects an unknown kind with a specific error", () => {
   const request = { kind: "constructor" } as unknown as Request;
   expect(() => ruleOf(request, "changes")).toThrow("unknown kind of request");
 });

@@ -34,7 +34,7 @@ describe("prefixEnd", () => {
     expect(text(prefixEnd(bytes(prefix)))).toBe(end);
   });
 
-  test("leaves its argument alone", () => {
+  test("does not modify its argument", () => {
     const prefix = bytes("foo");
     prefixEnd(prefix);
     expect(text(prefix)).toBe("foo");

@@ -43,7 +43,7 @@ test("the packer for browsers writes the same bytes as msgpackr", () => {
   );
 });
 
-test("what it returned stays as it was", () => {
+test("a returned buffer is not overwritten by a later call", () => {
   const first = small.pack(["a"]);
   small.pack(["b"]);
   expect(first).toEqual(Uint8Array.of(0x91, 0xa1, 0x61));

@@ -21,7 +21,10 @@ function run(seed: number): Group {
   }
 }
 
-/** What the fixed seeds go through, at least. Far below what they do: a harness that has lost its teeth shows here. */
+/**
+ * The minimum coverage of the fixed seeds, far below the real counts. It reveals a harness that no longer injects its
+ * faults.
+ */
 const AT_LEAST: Counts = {
   elections: 2_000,
   commits: 10_000,
@@ -37,7 +40,7 @@ const AT_LEAST: Counts = {
 };
 
 describe("chaos", () => {
-  test("O1-O9, O11, O13, U3-U6 hold for every seed", () => {
+  test("the invariants hold for every seed (O1-O9, O11, O13, U3-U6)", () => {
     const total: Counts = { ...AT_LEAST };
     const names = Object.keys(AT_LEAST) as (keyof Counts)[];
     for (const name of names) total[name] = 0;
@@ -50,7 +53,7 @@ describe("chaos", () => {
     for (const name of names) expect(total[name], name).toBeGreaterThanOrEqual(AT_LEAST[name]);
   }, 300_000);
 
-  test("O12: the same seed gives the same run", () => {
+  test("the same seed gives the same run (O12)", () => {
     const a = chaos(7, 800);
     const b = chaos(7, 800);
     expect(a.summary()).toBe(b.summary());

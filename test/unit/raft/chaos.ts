@@ -1,4 +1,4 @@
-/** A seed's worth of everything going wrong, then a group that is left alone and has to recover (O11). */
+/** Fault injection for one seed. Afterwards the faults stop, and the group must recover (O11). */
 import type { MemberId } from "../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { isMember, isVoter } from "../../../src/raft/membership.ts";
@@ -18,7 +18,7 @@ interface Faults {
   readonly ambush: number;
 }
 
-/** Swarm: each seed has faults of its own, and some of them not at all. */
+/** Swarm testing: each seed has its own fault rates, and disables some faults entirely. */
 function drawFaults(random: RandomSource): Faults {
   const maybe = (most: number): number => (random() < 0.3 ? 0 : random() * most);
   return {
@@ -67,7 +67,7 @@ function moment(group: Group, random: RandomSource, faults: Faults, most: number
   const { network } = group;
   const anyone = (): SimNode | undefined => pick(random, group.up);
   if (random() < faults.crash) crashOrRestart(group, random);
-  // Whatever brought it down: a group that lies still shows nothing.
+  // Restart crashed members, whatever the cause: a group without progress tests nothing.
   if (random() < 0.01) {
     const down = pick(
       random,
@@ -91,7 +91,7 @@ function moment(group: Group, random: RandomSource, faults: Faults, most: number
   }
   if (random() < faults.ambush) ambush(group, random, most);
   const dice = random();
-  // Whoever believes that it leads is where stale answers come from.
+  // Stale reads come from members that believe they are the leader.
   const leads = group.up.filter(({ raft }) => raft.status().role === "leader");
   const node = leads.length > 0 && dice > 0.92 && random() < 0.5 ? pick(random, leads) : anyone();
   if (dice < 0.55 && network.length > 0) deliverSome(group, random, faults);
@@ -113,7 +113,7 @@ function moment(group: Group, random: RandomSource, faults: Faults, most: number
 
 function deliverSome(group: Group, random: RandomSource, faults: Faults): void {
   const { network } = group;
-  // Everything that piles up in a test with slow delivery would be read as one long partition.
+  // Drain the backlog. Otherwise slow delivery would act like one long partition.
   while (network.length > 200) group.deliver(0);
   const at = random() < faults.reorder ? Math.floor(random() * network.length) : 0;
   const packet = network[at];
@@ -122,7 +122,7 @@ function deliverSome(group: Group, random: RandomSource, faults: Faults): void {
     if (packet.data === undefined) network.splice(at, 1);
     return;
   }
-  // Proposals travel at most once: the host's connections repeat nothing.
+  // Proposals are delivered at most once, because the host's connections never duplicate messages.
   const { kind } = packet.message;
   const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRejected";
   group.deliver(at, !once && random() < faults.duplication);
@@ -134,7 +134,7 @@ function crashOrRestart(group: Group, random: RandomSource): void {
     group.restart(pick(random, down)!.id);
     return;
   }
-  // Right after a vote or the first append of a term is where crashes hurt most: prefer who is writing.
+  // Crashes hurt most right after a vote or the first append of a term, so prefer members that are writing.
   const writing = group.up.filter((node) => node.writing.length > 0);
   const victim = pick(random, writing.length > 0 && random() < 0.7 ? writing : group.up);
   if (victim !== undefined) group.crash(victim.id, randomInt(random, 0, victim.writing.length));
@@ -157,8 +157,8 @@ function partition(group: Group, random: RandomSource): void {
 }
 
 /**
- * The rest of the group goes on while `paused` stand still: their packets wait, their disks too. Chance alone would need
- * very long runs to let a leader sleep through the term of its successor.
+ * Runs the rest of the group while the members in `paused` are paused, with their packets and disks. Random faults
+ * alone would need very long runs to pause a leader for its successor's whole term.
  */
 export function runWithout(group: Group, paused: ReadonlySet<MemberId>, rounds: number): void {
   for (let round = 0; round < rounds; round++) {
@@ -174,13 +174,13 @@ export function runWithout(group: Group, paused: ReadonlySet<MemberId>, rounds: 
   }
 }
 
-/** Several faults at the moment when they hurt most. */
+/** Injects several faults at the worst moment. */
 function ambush(group: Group, random: RandomSource, most: number): void {
   const leader = group.leader();
   const kind = random();
   const rounds = randomInt(random, 1, 25);
   if (kind < 0.3) {
-    // A leader falls asleep with entries that nobody has and reads that nobody confirmed, and wakes up in another term.
+    // A leader pauses with unreplicated entries and unconfirmed reads, and resumes in another term.
     if (leader === undefined) return;
     if (random() < 0.5) group.readAll(leader.id, 2);
     for (let i = randomInt(random, 0, 5); i > 0; i--) group.propose(leader.id);
@@ -193,13 +193,13 @@ function ambush(group: Group, random: RandomSource, most: number): void {
     const paused = new Set([m(randomInt(random, 1, most)), m(randomInt(random, 1, most))]);
     runWithout(group, paused, rounds);
   } else if (kind < 0.65) {
-    // Power failure. Somebody is up first.
+    // Power failure. One member campaigns first.
     for (const node of group.up) if (random() < 0.8) group.crash(node.id, randomInt(random, 0, node.writing.length));
     for (const node of group.nodes.values()) if (random() < 0.8) group.restart(node.id);
     const first = pick(random, group.up);
     if (first !== undefined) group.act(first.id, (raft) => raft.campaign());
   } else if (kind < 0.8) {
-    // A leader dies with the first entries of its term, and comes back at once.
+    // A leader crashes with the first entries of its term, and restarts at once.
     if (leader === undefined) return;
     group.propose(leader.id);
     for (let i = randomInt(random, 0, 6); i > 0 && group.network.length > 0; i--)
@@ -209,7 +209,7 @@ function ambush(group: Group, random: RandomSource, most: number): void {
     const rival = pick(random, group.up);
     if (rival !== undefined) group.act(rival.id, (raft) => raft.campaign());
   } else {
-    // Out and in again, before the answers of the first time have arrived; or two changes at once.
+    // Remove a member and add it again before its earlier responses arrive, or make two changes at once.
     if (leader === undefined) return;
     const id = m(randomInt(random, 1, most));
     const again = random() < 0.5 ? "addVoter" : "addLearner";
@@ -242,7 +242,7 @@ function converged(group: Group): boolean {
   if (leader === undefined || !isVoter(leader.raft.conf, leader.id)) return false;
   const status = leader.raft.status();
   if (status.commit !== status.lastIndex || status.conf.votersOutgoing.length > 0) return false;
-  // Reads and writes are refused until it is over.
+  // Reads and writes are rejected until the leadership transfer is over.
   if (status.leadTransferee !== undefined) return false;
   if (status.progress.some((peer) => peer.id !== leader.id && peer.state !== "replicate")) return false;
   return members(group, leader).every((node) => {
@@ -251,19 +251,19 @@ function converged(group: Group): boolean {
   });
 }
 
-/** Faults stop. One leader, everybody alike, every new ref answered. */
+/** Stops the faults. Expects one leader, converged members, and a response for every new ref. */
 export function recover(group: Group): void {
   group.heal();
   for (const node of group.nodes.values()) group.restart(node.id);
   group.settle();
-  // The host flushes about once a second: a snapshot from before a member joined is of no use to it (N8).
+  // The host flushes about once a second. A member cannot use a snapshot from before it joined (N8).
   const flushed = (): boolean => {
     for (const node of group.up) group.flush(node);
     return converged(group);
   };
   group.until(flushed, "convergence", 800);
   const leader = group.leader()!;
-  // U2, B41: more in all than the bound allows at once, so a byte that is never given back shows.
+  // Propose more bytes in total than the limit allows at once, so that leaked quota shows (U2, B41).
   for (let i = 0; i < 12; i++) {
     const ref = group.propose(leader.id, `p${group.nextRef}`.padEnd(80, "."));
     group.settle();
@@ -274,7 +274,7 @@ export function recover(group: Group): void {
     asked.push({ id: node.id, write: group.propose(node.id), read: group.read(node.id) });
   }
   group.settle();
-  // The echo that a read of before waits for may have been lost: the next heartbeat asks again (R2).
+  // The heartbeat response that an earlier read waits for may be lost. The next heartbeat retries (R2).
   const answered = (): boolean => converged(group) && asked.every(({ read }) => group.reads.has(read));
   group.until(answered, "convergence after writes", 100);
   for (const { id, write, read } of asked) {
@@ -290,7 +290,10 @@ export function recover(group: Group): void {
   checkOutcomes(group);
 }
 
-/** U3: a refused proposal certainly did not happen; a placed one is what was committed at its place, if its term is. */
+/**
+ * A rejected proposal was never committed. An appended one is the committed entry at its index, if the terms match
+ * (U3).
+ */
 function checkOutcomes(group: Group): void {
   const committed = new Set<string>();
   const { oracle } = group;

@@ -1,4 +1,4 @@
-/** Bytes of messages: pinned, reversible, and harmless whatever they are (J7). */
+/** The encoding of Raft messages: it is stable, round-trips, and is safe on any input (J7). */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { measure } from "../../../src/base/binary.ts";
@@ -63,7 +63,7 @@ function malformed(bytes: Uint8Array): void {
 }
 
 describe("encodeMessage", () => {
-  test("the bytes are the ones on everybody's wire", () => {
+  test("matches the golden bytes", () => {
     const lines: Record<string, Uint8Array> = {
       confChange: encodeConfChange(change),
       confState: encodeConfState(conf([1, 2], { votersOutgoing: [3] })),
@@ -78,7 +78,7 @@ describe("encodeMessage", () => {
     expectGoldenLines("messages", lines);
   });
 
-  test("counters that are none are not sent", () => {
+  test("rejects invalid counters", () => {
     expect(() => encodeMessage({ ...heartbeat(1), readRound: 2 ** 53 })).toThrow(RangeError);
     expect(() => encodeMessage({ ...heartbeat(1), readRound: -1 })).toThrow(RangeError);
   });
@@ -131,11 +131,11 @@ const message: fc.Arbitrary<Message> = fc.oneof(
 );
 
 describe("decodeMessage", () => {
-  test.each(EXAMPLES.map((one) => [one.kind, one] as const))("gives back %s", (_, one) => {
+  test.each(EXAMPLES.map((one) => [one.kind, one] as const))("round-trips %s", (_, one) => {
     expect(decodeMessage(encodeMessage(one))).toEqual(one);
   });
 
-  test(`gives back what was encoded (seed ${seed})`, () => {
+  test(`round-trips any message (seed ${seed})`, () => {
     fc.assert(
       fc.property(message, (one) => {
         const bytes = encodeMessage(one);
@@ -167,7 +167,7 @@ describe("decodeMessage", () => {
     expect(first?.data.buffer.byteLength).toBe(message.length);
   });
 
-  test("a prefix of a message is none, and neither is a message with more behind it", () => {
+  test("rejects a truncated message, and one with trailing bytes", () => {
     for (const one of EXAMPLES) {
       const bytes = encodeMessage(one);
       for (let length = 0; length < bytes.length; length++) malformed(bytes.subarray(0, length));
@@ -176,7 +176,7 @@ describe("decodeMessage", () => {
   });
 
   test(`random bytes never do more than throw RangeError (seed ${seed})`, () => {
-    // With a valid beginning, or nothing would get past the first two bytes.
+    // Start with a valid header, or no input would get past the first two bytes.
     const hostile = fc
       .tuple(fc.nat(15), fc.uint8Array({ maxLength: 120 }))
       .map(([kind, rest]) => Uint8Array.from([1, kind, ...rest]));
@@ -199,7 +199,7 @@ describe("decodeMessage", () => {
     );
   });
 
-  /** What decodes is a message like any other: it encodes to the same bytes. */
+  /** Any input that decodes is a valid message, and encodes back to the same bytes. */
   function harmless(bytes: Uint8Array): void {
     for (const decode of [decodeConfChange, decodeConfState]) {
       try {
@@ -219,7 +219,7 @@ describe("decodeMessage", () => {
     expect(encodeMessage(decoded)).toEqual(bytes);
   }
 
-  test("a count is held against the frame before anything is allocated for it", () => {
+  test("checks a count against the frame size before allocating", () => {
     const empty = encodeMessage(append(1, [0, 0], []));
     new DataView(empty.buffer).setUint32(empty.length - 4, 0xffff_ffff);
     malformed(empty);
@@ -249,11 +249,11 @@ describe("decodeMessage", () => {
       { kind: "timeoutNow", term: term(2), lastIndex: at(1), lastTerm: term(3) },
     ],
   ];
-  test.each(BAD)("J7: refuses %s", (_, bad) => {
+  test.each(BAD)("rejects %s (J7)", (_, bad) => {
     malformed(encodeMessage(bad));
   });
 
-  test("refuses what it does not know", () => {
+  test("rejects unknown versions, kinds and flags", () => {
     const bytes = encodeMessage(heartbeat(1));
     malformed(Uint8Array.from([2, ...bytes.subarray(1)]));
     malformed(Uint8Array.from([1, 14, ...bytes.subarray(2)]));
@@ -271,7 +271,7 @@ describe("decodeMessage", () => {
 });
 
 describe("the smaller codecs", () => {
-  test("changes and configurations come back", () => {
+  test("ConfChange and ConfState round-trip", () => {
     expect(decodeConfChange(encodeConfChange(change))).toEqual(change);
     const joint = conf([1, 2], { votersOutgoing: [2, 3], learners: [4], learnersNext: [3] });
     expect(decodeConfState(encodeConfState(joint))).toEqual(joint);

@@ -1,4 +1,4 @@
-/** One core with its disk and its peers played by the test: what goes in and what comes out, step by step. */
+/** One Raft core, driven step by step. The test plays its disk and its peers. */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { LogIndex, MemberId } from "../../../src/base/ids.ts";
 import { logIndex, memberId, term } from "../../../src/base/ids.ts";
@@ -61,7 +61,7 @@ export interface CoreOptions {
 
 export class Core {
   readonly raft: Raft;
-  /** Everything taken so far and not looked at. */
+  /** Output that was taken but not yet inspected. */
   messages: Outgoing[] = [];
   committed: Entry[] = [];
   readys: Ready[] = [];
@@ -109,7 +109,7 @@ export class Core {
     return this;
   }
 
-  /** The message lane, until it is quiet. What it said since the last `take`. */
+  /** Drains all `Ready`s. Returns the messages sent since the last `take`. */
   take(): Outgoing[] {
     for (let ready = this.raft.takeReady(); ready !== undefined; ready = this.raft.takeReady()) {
       this.readys.push(ready);
@@ -135,7 +135,7 @@ export class Core {
     return batch;
   }
 
-  /** Everything there is to write is written. What was said since the last `take`. */
+  /** Persists everything pending. Returns the messages sent since the last `take`. */
   sync(): Outgoing[] {
     const said = this.take();
     while (this.begin() !== undefined || this.batches.length > 0) {
@@ -145,7 +145,7 @@ export class Core {
     return said;
   }
 
-  /** Written, and what is committed is applied. */
+  /** Persists everything, and applies the committed entries. */
   settle(): Outgoing[] {
     const said = this.sync();
     while (this.committed.length > 0) {
@@ -185,7 +185,7 @@ export class Core {
     return this.raft.status().progress.find(({ id }) => id === m(n))!;
   }
 
-  /** The session that appends to `n` name. */
+  /** The session in appends to member `n`. */
   session(n: number): number {
     const session = this.#sessions.get(n);
     if (session === undefined) throw new Error(`nothing was sent to ${n}`);
@@ -194,7 +194,7 @@ export class Core {
 
   readonly #sessions = new Map<number, number>();
 
-  /** Remembers the sessions of what was said. */
+  /** Records the sessions of the sent appends. */
   heard(messages: readonly Outgoing[]): readonly Outgoing[] {
     for (const { to, message } of messages) {
       if (message.kind === "append") this.#sessions.set(Number(to), message.session);
@@ -203,7 +203,7 @@ export class Core {
   }
 }
 
-/** A leader of voters 1 to 3 whose followers have everything and stream. */
+/** A leader of voters 1 to 3, whose followers are caught up and in the replicate state. */
 export function leader(options: CoreOptions = {}): Core {
   const core = new Core(options);
   core.raft.campaign();
@@ -222,7 +222,7 @@ export function leader(options: CoreOptions = {}): Core {
   return core;
 }
 
-/** Every append among `said`, and every one that the answers cause, is acknowledged in full. */
+/** Fully acknowledges every append in `said`, and every append that the responses trigger. */
 export function acknowledgeAll(core: Core, said: readonly Outgoing[], but: readonly number[] = []): void {
   let waiting = said;
   for (let rounds = 0; waiting.length > 0 && rounds < 100; rounds++) {
@@ -330,7 +330,7 @@ type Of<K extends Message["kind"], M = Message> = M extends { readonly kind: inf
     : never
   : never;
 
-/** The messages of one kind, as the test wants to look at them. */
+/** Filters the messages by kind, in a form that is easy to assert on. */
 export function only<K extends Message["kind"]>(
   messages: readonly Outgoing[],
   kind: K,

@@ -24,7 +24,7 @@ import {
 } from "./core.ts";
 import { Group } from "./group.ts";
 
-/** At the end of a pre-vote that everybody granted. */
+/** Makes `core` a candidate: runs a pre-vote that every member grants. */
 function candidate(core: Core): Core {
   core.raft.campaign();
   for (const { to, message } of only(core.take(), "requestPreVote"))
@@ -34,7 +34,7 @@ function candidate(core: Core): Core {
 }
 
 describe("the election timer", () => {
-  test("E1: fires at the drawn timeout, with a pre-vote that changes nothing (P1)", () => {
+  test("fires at the randomized timeout, with a pre-vote that changes no state (E1, P1)", () => {
     const core = new Core({ config: { electionTimeout: () => 13 } });
     expect(core.tick(12).take()).toEqual([]);
     const asked = only(core.tick().take(), "requestPreVote");
@@ -50,12 +50,12 @@ describe("the election timer", () => {
     ["an append", append(1, [0, 0], [])],
     ["a heartbeat", heartbeat(1)],
     ["a snapshot", install(1, [3, 1])],
-  ])("E1: %s of the leader starts it anew", (_, message) => {
+  ])("is reset by the leader's %s (E1)", (_, message) => {
     const core = new Core({ term: 1 }).step(2, heartbeat(1)).tick(9).step(2, message).tick(9);
     expect(core.role).toBe("follower");
   });
 
-  test("E1: a granted vote starts it anew, a refused one and a pre-vote do not", () => {
+  test("is reset by a granted vote, but not by a rejected vote or a pre-vote (E1)", () => {
     const granted = new Core()
       .tick(9)
       .step(2, vote(1, [0, 0]))
@@ -73,7 +73,7 @@ describe("the election timer", () => {
     expect(asked.role).toBe("preCandidate");
   });
 
-  test("E3, M11: a learner and a stranger never campaign", () => {
+  test("never makes a learner or a non-member campaign (E3, M11)", () => {
     for (const of of [conf([2, 3], { learners: [1] }), conf([2, 3]), conf([])]) {
       const core = new Core({ conf: of }).tick(40);
       core.raft.campaign();
@@ -81,7 +81,7 @@ describe("the election timer", () => {
     }
   });
 
-  test("E3, N12: nobody campaigns while a snapshot is being installed", () => {
+  test("starts no campaign while a snapshot is being installed (E3, N12)", () => {
     const core = new Core().step(2, install(1, [5, 1]));
     core.tick(40);
     expect(core.role).toBe("follower");
@@ -90,7 +90,7 @@ describe("the election timer", () => {
     expect(core.role).toBe("preCandidate");
   });
 
-  test("N13: chunks of a snapshot are a sign of life, from the leader only", () => {
+  test("is reset by snapshot chunks, but only from the leader (N13)", () => {
     const core = new Core().step(2, heartbeat(1)).tick(9);
     core.raft.leaderContact(m(3));
     core.raft.leaderContact(m(2));
@@ -101,7 +101,7 @@ describe("the election timer", () => {
 });
 
 describe("a vote", () => {
-  test("E5: is written before the answer leaves", () => {
+  test("is persisted before the response is sent (E5)", () => {
     const core = new Core().step(2, vote(1, [0, 0]));
     expect(core.take()).toEqual([]);
     const batch = core.begin()!;
@@ -111,7 +111,7 @@ describe("a vote", () => {
     expect(core.take()).toEqual([{ to: m(2), message: voted(1, true) }]);
   });
 
-  test("E5: asked again before the write is done, the answer still waits for it", () => {
+  test("is not sent before it is persisted, even for a duplicate request (E5)", () => {
     const core = new Core().step(2, vote(1, [0, 0]));
     core.take();
     core.begin();
@@ -122,7 +122,7 @@ describe("a vote", () => {
     expect(only(core.take(), "voteResponse").map(({ message }) => message.granted)).toEqual([true, true]);
   });
 
-  test("E5: is given once a term", () => {
+  test("is granted once per term (E5)", () => {
     const core = new Core().step(2, vote(1, [0, 0])).step(3, vote(1, [0, 0]));
     expect(only(core.sync(), "voteResponse").map(({ to, message }) => [to, message.granted])).toEqual([
       [2, true],
@@ -130,20 +130,20 @@ describe("a vote", () => {
     ]);
   });
 
-  test("T5: a later term is adopted even if the vote is refused", () => {
+  test("request with a higher term updates the term, even if it is rejected (T5)", () => {
     const core = new Core({ log: [1, 1], votedFor: 1 }).step(2, vote(4, [1, 1]));
     expect(only(core.sync(), "voteResponse")[0]!.message).toMatchObject({ granted: false, term: 4 });
     expect(core.raft.status()).toMatchObject({ term: 4, votedFor: undefined });
   });
 
-  test("B26, E13: a learner votes, and so does a member that knows no configuration", () => {
+  test("is granted by a learner, and by a member without a configuration (B26, E13)", () => {
     for (const of of [conf([2, 3], { learners: [1] }), conf([])]) {
       const core = new Core({ conf: of }).step(2, vote(1, [0, 0]));
       expect(only(core.sync(), "voteResponse")[0]!.message.granted).toBe(true);
     }
   });
 
-  test("B26: the group lives on though the promoted learner never heard of its promotion", () => {
+  test("from a learner that missed its promotion keeps the group available (B26)", () => {
     const group = new Group({ voters: 2, learners: 1 });
     group.elect(1);
     const promoted = m(3);
@@ -157,7 +157,7 @@ describe("a vote", () => {
     expect(group.leader()!.id).toBe(m(2));
   });
 
-  test("E9, B14: stepping down within a term keeps the vote", () => {
+  test("is kept when stepping down within a term (E9, B14)", () => {
     const core = candidate(new Core());
     core.sync();
     core.step(3, append(1, [0, 0], [1]));
@@ -169,13 +169,13 @@ describe("a vote", () => {
 });
 
 describe("winning", () => {
-  test("E4: a candidate votes for itself in a new term and asks the voters of both halves once", () => {
+  test("a candidate votes for itself in a new term, and requests votes once from both halves (E4)", () => {
     const core = candidate(new Core({ conf: conf([1, 2, 4], { votersOutgoing: [1, 2, 3], learners: [5] }) }));
     expect(only(core.sync(), "requestVote").map(({ to }) => to)).toEqual([2, 4, 3]);
     expect(core.raft.status()).toMatchObject({ term: 1, votedFor: m(1), leader: undefined });
   });
 
-  test("E6, B01: the others' votes elect nobody whose own vote is not durable", () => {
+  test("a candidate does not win before its own vote is durable (E6, B01)", () => {
     const core = candidate(new Core());
     core.take();
     core.begin();
@@ -186,7 +186,7 @@ describe("winning", () => {
     expect(core.role).toBe("leader");
   });
 
-  test("E14: a vote request waits until the log and the term are on disk", () => {
+  test("a vote request waits until the log and the term are on disk (E14)", () => {
     const core = candidate(new Core({ log: [1], term: 1 }).step(2, append(1, [1, 1], [1])));
     expect(only(core.take(), "requestVote")).toEqual([]);
     core.begin();
@@ -195,7 +195,7 @@ describe("winning", () => {
     expect(only(core.take(), "requestVote").map(({ message }) => message.lastIndex)).toEqual([2, 2]);
   });
 
-  test("E7: the first answer of a member counts, and only of the kind asked for", () => {
+  test("only a member's first response counts, and only of the requested kind (E7)", () => {
     const core = new Core({ conf: conf([1, 2, 3, 4, 5]) });
     core.raft.campaign();
     core.step(2, voted(1, true, "preVoteResponse")).step(2, voted(1, true, "preVoteResponse"));
@@ -210,13 +210,13 @@ describe("winning", () => {
     expect(core.role).toBe("leader");
   });
 
-  test("E8: refused by enough, it follows in the same term and keeps its vote", () => {
+  test("a rejected candidate becomes a follower in the same term, and keeps its vote (E8)", () => {
     const core = candidate(new Core());
     core.step(2, voted(1, false)).step(3, voted(1, false));
     expect(core.raft.status()).toMatchObject({ role: "follower", term: 1, votedFor: m(1), leader: undefined });
   });
 
-  test("B18: an answer of a later term is no grant", () => {
+  test("a response from a higher term is not a grant (B18)", () => {
     const core = candidate(new Core({ conf: conf([1, 2, 3, 4, 5]) }));
     core.sync();
     core.step(2, voted(9, true));
@@ -225,7 +225,7 @@ describe("winning", () => {
     expect(core.role).toBe("follower");
   });
 
-  test("E10: a sole voter leads as soon as its own vote is durable", () => {
+  test("a sole voter becomes leader as soon as its own vote is durable (E10)", () => {
     const core = new Core({ conf: conf([1]) });
     core.raft.campaign();
     expect(core.role).toBe("candidate");
@@ -234,7 +234,7 @@ describe("winning", () => {
     expect(core.role).toBe("leader");
   });
 
-  test("E12: everybody is probed from the end, and the term begins with an empty entry", () => {
+  test("a new leader probes all members from its last index, and appends an empty entry (E12)", () => {
     const core = candidate(new Core({ log: [1, 1], commit: 2 }));
     core.sync();
     core.step(2, voted(2, true));
@@ -249,7 +249,7 @@ describe("winning", () => {
     expect(first!.message).toMatchObject({ prevIndex: 2, prevTerm: 1, entries: [{ index: 3, term: 2, data: EMPTY }] });
   });
 
-  test("Q1: the first append leaves while the leader's own write is under way", () => {
+  test("the first append is sent while the leader's own write is in flight (Q1)", () => {
     const core = candidate(new Core());
     core.sync();
     core.step(2, voted(1, true));
@@ -260,14 +260,14 @@ describe("winning", () => {
 });
 
 describe("pre-vote", () => {
-  test("P2, P3: a quorum of grants starts the real campaign, late ones do nothing", () => {
+  test("a quorum of grants starts the real campaign, and late grants are ignored (P2, P3)", () => {
     const core = candidate(new Core());
     expect(core.term).toBe(1);
     core.step(3, voted(1, true, "preVoteResponse"));
     expect([core.role, core.term]).toEqual(["candidate", 1]);
   });
 
-  test("P2: nothing is recorded, so several may be granted", () => {
+  test("records nothing, so several may be granted (P2)", () => {
     const core = new Core().step(2, preVote(1, [0, 0])).step(3, preVote(1, [0, 0]));
     expect(only(core.take(), "preVoteResponse").map(({ message }) => [message.granted, message.term])).toEqual([
       [true, 1],
@@ -277,31 +277,31 @@ describe("pre-vote", () => {
     expect(core.begin()).toBeUndefined();
   });
 
-  test("T3: neither a pre-vote's term nor the one of a grant is adopted", () => {
+  test("the term of a pre-vote request or grant is not adopted (T3)", () => {
     const core = new Core().step(2, preVote(8, [0, 0])).step(2, voted(8, true, "preVoteResponse"));
     expect(core.term).toBe(0);
   });
 
-  test("T4, B31: the term of a refusal is", () => {
+  test("the term of a rejection is adopted (T4, B31)", () => {
     const core = new Core();
     core.raft.campaign();
     core.step(2, voted(8, false, "preVoteResponse"));
     expect(core.raft.status()).toMatchObject({ role: "follower", term: 8 });
   });
 
-  test("T7, B31: a pre-vote of the past is refused at the voter's term", () => {
+  test("a stale pre-vote is rejected with the voter's term (T7, B31)", () => {
     const core = new Core({ term: 8 }).step(2, preVote(3, [0, 0]));
     expect(only(core.sync(), "preVoteResponse")[0]!.message).toMatchObject({ granted: false, term: 8 });
   });
 
-  test("B31: long log and low term, short log and high term elect somebody", () => {
+  test("elects a leader when the longest log has a low term and a short log a high term (B31)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.isolate(3);
     for (let i = 0; i < 5; i++) group.propose(1);
     group.settle();
     group.crash(1);
-    // Member 3 is forced into later terms behind its partition; member 2 has the log.
+    // Member 3 is forced into higher terms behind its partition. Member 2 has the longer log.
     group.heal();
     for (let i = 0; i < 3; i++) {
       group.act(3, (raft) => raft.step(m(2), voted(10 + i, false, "preVoteResponse")));
@@ -310,7 +310,7 @@ describe("pre-vote", () => {
     group.until(() => group.leader()?.id === m(2), "member 2 leads");
   });
 
-  test("of two that ask each other at once one gives way, and the other leads without another timeout", () => {
+  test("one of two simultaneous pre-candidates yields, and the other wins without another timeout", () => {
     const group = new Group({ voters: 3 });
     group.elect(3);
     group.crash(3);
@@ -326,14 +326,14 @@ describe("pre-vote", () => {
     ["a higher id with the same log", 3, [1, 1], "candidate"],
     ["a higher id with a longer log", 3, [2, 1], "follower"],
     ["a lower id with a shorter log", 1, [0, 0], "candidate"],
-  ] as const)("who asks itself and is asked by %s", (_, rival, last, role) => {
+  ] as const)("a pre-candidate that gets a pre-vote request from %s", (_, rival, last, role) => {
     const core = new Core({ id: 2, log: [1] });
     core.raft.campaign();
     core.step(rival, preVote(2, last)).step(4 - rival, voted(2, true, "preVoteResponse"));
     expect(core.role).toBe(role);
   });
 
-  test("E1: who gives way asks again when it would have: a rival that nobody elects holds nobody back", () => {
+  test("a pre-candidate that yields retries on schedule, so an unelectable rival delays nothing (E1)", () => {
     const core = new Core({ id: 2 });
     core.raft.campaign();
     core.tick(9).step(1, preVote(1, [0, 0]));
@@ -341,7 +341,7 @@ describe("pre-vote", () => {
     expect(core.tick().role).toBe("preCandidate");
   });
 
-  test("E7: an answer from an earlier term's pre-vote does not count", () => {
+  test("a response to an earlier term's pre-vote does not count (E7)", () => {
     const core = new Core({ term: 4 });
     core.raft.campaign();
     core.step(2, voted(4, true, "preVoteResponse"));
@@ -349,7 +349,7 @@ describe("pre-vote", () => {
   });
 });
 
-describe("E11: a leader that is well", () => {
+describe("a healthy leader (E11)", () => {
   test("keeps its followers' votes and their terms (T2)", () => {
     const core = new Core({ term: 1 }).step(2, heartbeat(1)).tick(9);
     core.take();
@@ -359,19 +359,19 @@ describe("E11: a leader that is well", () => {
     expect(core.term).toBe(5);
   });
 
-  test("is given up after an election timeout of silence", () => {
+  test("is abandoned after an election timeout of silence", () => {
     const core = new Core({ term: 1, config: { electionTimeout: () => 19 } }).step(2, heartbeat(1)).tick(10);
     core.step(3, preVote(2, [9, 1]));
     expect(only(core.take(), "preVoteResponse")[0]!.message.granted).toBe(true);
   });
 
-  test("is not deposed by a candidate that it can hear itself", () => {
+  test("is not deposed by a vote request that it receives itself", () => {
     const core = leader();
     core.step(3, vote(9, [9, 8]));
     expect([core.role, core.term]).toEqual(["leader", 1]);
   });
 
-  test("forgetLeader lets a follower vote at once, until the leader speaks again", () => {
+  test("forgetLeader lets a follower vote at once, until the leader's next message", () => {
     const core = new Core({ term: 1 }).step(2, heartbeat(1));
     core.raft.forgetLeader();
     core.step(3, preVote(2, [9, 1]));
@@ -382,7 +382,7 @@ describe("E11: a leader that is well", () => {
 });
 
 describe("check-quorum", () => {
-  test("C1, C4: a leader that no quorum answers steps down within two timeouts and is silent", () => {
+  test("a leader without responses from a quorum steps down within two timeouts, and stops sending (C1, C4)", () => {
     const core = leader();
     core.tick(20);
     expect(core.raft.status()).toMatchObject({ role: "follower", term: 1, leader: undefined });
@@ -390,19 +390,19 @@ describe("check-quorum", () => {
     expect(only(core.tick(5).take(), "heartbeat")).toEqual([]);
   });
 
-  test("C2: any answer of one voter of three keeps it", () => {
+  test("any response from one other voter of three keeps the leader (C2)", () => {
     const core = leader();
     for (let i = 0; i < 5; i++) core.step(2, beat(1)).tick(10);
     expect(core.role).toBe("leader");
   });
 
-  test("B30, C2: learners' answers do not", () => {
+  test("responses from learners do not count (B30, C2)", () => {
     const core = leader({ conf: conf([1, 2, 3], { learners: [4, 5] }) });
     for (let i = 0; i < 5; i++) core.step(4, beat(1)).step(5, beat(1)).tick(4);
     expect(core.role).toBe("follower");
   });
 
-  test("a sole voter needs nobody", () => {
+  test("a sole voter stays leader without responses", () => {
     const core = leader({ conf: conf([1]) });
     expect(core.tick(100).role).toBe("leader");
   });
@@ -412,19 +412,19 @@ describe("terms", () => {
   test.each([
     ["append", append(3, [0, 0], [3])],
     ["heartbeat", heartbeat(3)],
-  ])("T6: an %s of the past is told the term, and nothing else happens", (_, message) => {
+  ])("a stale %s is rejected with the current term, and has no other effect (T6)", (_, message) => {
     const core = new Core({ term: 8 }).step(2, message);
     expect(core.sync()).toEqual([{ to: m(2), message: refused(8, 0, 0, [0, 0]) }]);
     expect(core.raft.status()).toMatchObject({ term: 8, leader: undefined, lastIndex: 0 });
   });
 
-  test("T6: which makes a stale leader step down", () => {
+  test("a rejection with a higher term makes a stale leader step down (T6)", () => {
     const core = leader();
     core.step(2, refused(8, 0, 0, [0, 0]));
     expect(core.raft.status()).toMatchObject({ role: "follower", term: 8, votedFor: undefined, leader: undefined });
   });
 
-  test("T5: only a leader's messages name the leader", () => {
+  test("only a leader's messages set the leader (T5)", () => {
     expect(new Core().step(2, heartbeat(3)).raft.status().leader).toBe(m(2));
     expect(new Core().step(2, ok(3, 0, 0)).raft.status()).toMatchObject({ term: 3, leader: undefined });
   });
@@ -441,12 +441,12 @@ describe("terms", () => {
     expect([core.sync(), core.raft.status().commit, core.role]).toEqual([[], 0, "follower"]);
   });
 
-  test("T8, V6: two leaders of one term stop the node", () => {
+  test("two leaders in one term stop the node (T8, V6)", () => {
     expect(() => leader().step(2, heartbeat(1))).toThrow("T8");
     expect(() => new Core().step(2, heartbeat(1)).step(3, heartbeat(1))).toThrow("T8");
   });
 
-  test("T10: answers of strangers are dropped, their vote requests are not", () => {
+  test("responses from non-members are dropped, but their vote requests are not (T10)", () => {
     const core = leader();
     core.take();
     core.step(9, ok(1, 1, 1)).step(9, beat(1));
@@ -455,7 +455,7 @@ describe("terms", () => {
     expect(only(voter.sync(), "voteResponse")[0]!.to).toBe(9);
   });
 
-  test("T9, O12: the same calls give the same answers", () => {
+  test("the same inputs give the same outputs (T9, O12)", () => {
     const all = (): unknown[] => {
       const core = leader({ log: [1, 1, 2] });
       core.raft.propose([{ ref: 1, data: EMPTY }]);
@@ -464,7 +464,7 @@ describe("terms", () => {
     expect(all()).toEqual(all());
   });
 
-  test("J7: what no member can have sent changes nothing", () => {
+  test("a message that no member can have sent changes nothing (J7)", () => {
     const core = new Core({ term: 1 });
     const before = core.raft.status();
     core.step(2, { ...append(5, [0, 0], []), entries: [entry(3, 5)] });
@@ -475,8 +475,8 @@ describe("terms", () => {
   });
 });
 
-describe("M13: what somebody knows committed", () => {
-  test("is committed wherever that very entry is", () => {
+describe("the commit index in vote messages (M13)", () => {
+  test("is adopted if the log has that exact entry", () => {
     const core = new Core({ log: [1, 1, 2], commit: 1 });
     core.step(2, preVote(3, [3, 2], { commit: at(2), commitTerm: term(1) }));
     expect(core.raft.status().commit).toBe(2);
@@ -486,7 +486,7 @@ describe("M13: what somebody knows committed", () => {
     expect(core.raft.status().commit).toBe(3);
   });
 
-  test("B25: a candidate that thereby learns of a change it has not applied steps back", () => {
+  test("makes a candidate step down if it reveals an unapplied configuration change (B25)", () => {
     const change = encodeConfChange({ steps: [{ action: "addVoter", id: m(4) }], transition: "auto", context: EMPTY });
     const entries = [entry(1, 1), { index: at(2), term: term(1), kind: "confChange" as const, data: change }];
     const core = candidate(new Core({ entries, commit: 1, applied: 1 }));
@@ -503,11 +503,12 @@ describe("M13: what somebody knows committed", () => {
 });
 
 /**
- * A candidate loses power, forgets its last entry and its term, and asks for votes in the same term again. A vote for its first request
- * arrives late. Before E14, it won with this vote, and a committed entry was lost. Found by `npm run test:model`.
+ * A candidate loses power, forgets its last entry and its term, and requests votes in the same term again. A vote for
+ * its first request arrives late. Before E14, it won with this vote, and a committed entry was lost. Found by `npm run
+ * test:model`.
  */
-describe("E14, B54: a late vote cannot elect a leader without a committed entry", () => {
-  /** Delivers the newest message of this kind. A member that keeps to E14 may not have sent it. */
+describe("a late vote cannot elect a leader that lacks a committed entry (E14, B54)", () => {
+  /** Delivers the newest message of this kind. A member that follows E14 may not have sent it. */
   const pass = (group: Group, from: number, to: number, kind: Message["kind"]): void => {
     const at = group.network.findLastIndex(
       (packet) => packet.from === m(from) && packet.to === m(to) && packet.message.kind === kind,
@@ -520,7 +521,10 @@ describe("E14, B54: a late vote cannot elect a leader without a committed entry"
   };
   const write = (group: Group, n: number): void => group.completeWrite(group.node(n));
 
-  /** Member 1 leads. Its entry is on the disk of member 2, and only in the memory of member 3. Then nobody hears from the leader. */
+  /**
+   * Member 1 leads. Its entry is on the disk of member 2, but only in the memory of member 3. Then the leader goes
+   * silent.
+   */
   const begun = (voters: number): Group => {
     const group = new Group({ voters, manual: true });
     group.elect(1);
@@ -536,7 +540,7 @@ describe("E14, B54: a late vote cannot elect a leader without a committed entry"
 
   test("among five members", () => {
     const group = begun(5);
-    // Member 3 asks for votes, and member 2 begins to write its vote.
+    // Member 3 requests votes, and member 2 starts to persist its vote.
     group.act(3, (raft) => raft.campaign());
     ask(group, 3, 2);
     ask(group, 3, 5);
@@ -564,10 +568,10 @@ describe("E14, B54: a late vote cannot elect a leader without a committed entry"
     expect(group.leader()!.machine.applied).toBeGreaterThanOrEqual(3);
   });
 
-  test("among three members, with an answer to an old pre-vote", () => {
+  test("among three members, with a response to an old pre-vote", () => {
     const group = begun(3);
     expect(group.node(1).raft.status().commit).toBe(3);
-    // Member 3 asks twice. One question is still on its way when member 3 loses power.
+    // Member 3 campaigns twice. One request is still in flight when member 3 loses power.
     group.act(3, (raft) => raft.campaign());
     group.act(3, (raft) => raft.campaign());
     ask(group, 3, 2);
@@ -579,7 +583,7 @@ describe("E14, B54: a late vote cannot elect a leader without a committed entry"
     group.deliver(group.network.findIndex(({ to, message }) => to === m(2) && message.kind === "requestPreVote"));
     pass(group, 2, 3, "preVoteResponse");
     write(group, 3);
-    // The vote for the request of the first run.
+    // The vote for the request from before the crash.
     write(group, 2);
     pass(group, 2, 3, "voteResponse");
     group.until(() => group.leader() !== undefined && group.network.length === 0, "the group goes on");

@@ -1,11 +1,16 @@
-/** Whole exchanges as text, for people to read: who says what to whom, and what each writes before it does. */
+/**
+ * Golden traces of whole exchanges, for people to read: the messages between members, and the writes that precede them.
+ */
 import { describe, test } from "vitest";
 import { term } from "../../../src/base/ids.ts";
 import { at, entry } from "./core.ts";
 import { expectGolden } from "./golden.ts";
 import { Group, type GroupOptions, m } from "./group.ts";
 
-/** Steady timeouts, so that a change of chance changes no text. Messages pass only when the story says so. */
+/**
+ * Fixed timeouts, so that a change in randomness changes no trace. Messages are delivered only when the scenario says
+ * so.
+ */
 function story(options: Partial<GroupOptions> = {}): Group {
   return new Group({
     voters: 3,
@@ -15,7 +20,7 @@ function story(options: Partial<GroupOptions> = {}): Group {
   });
 }
 
-/** Elected and at rest, with the lines of how that came about forgotten. */
+/** A group with an elected, idle leader. The trace of the election is discarded. */
 function led(options: Partial<GroupOptions> = {}): Group {
   const group = story(options);
   group.elect(1);
@@ -31,7 +36,7 @@ function check(name: string, group: Group): void {
   expectGolden(name, `${group.lines.join("\n")}\n`);
 }
 
-/** A log that somebody wrote before the story begins. */
+/** Sets a member's log before the scenario starts. */
 function writeLog(group: Group, n: number, terms: readonly number[]): void {
   const node = group.node(n);
   group.crash(n);
@@ -68,7 +73,7 @@ describe("exchanges", () => {
     check("log-conflict", group);
   });
 
-  test("pre-vote behind a partition: nobody is disturbed by who comes back", () => {
+  test("pre-vote behind a partition: a returning member does not disrupt the group", () => {
     const group = led();
     say(group, "3 is cut off and asks in vain");
     group.isolate(3);
@@ -85,7 +90,7 @@ describe("exchanges", () => {
     check("pre-vote-partition", group);
   });
 
-  test("transfer: the target catches up, is told, and wins over loyal followers", () => {
+  test("transfer: the target catches up, campaigns at once, and wins although followers have a leader", () => {
     const group = led();
     say(group, "3 misses an entry");
     group.blocked.add("1>3");
@@ -100,7 +105,7 @@ describe("exchanges", () => {
     check("transfer", group);
   });
 
-  test("joint change: entered with two voters at once, left without being asked", () => {
+  test("joint change: entered with two voters at once, and left automatically", () => {
     const group = led({ voters: 3, learners: 1 });
     group.change(1, {
       steps: [
@@ -112,7 +117,7 @@ describe("exchanges", () => {
     check("joint-change", group);
   });
 
-  test("snapshot: a follower behind the release", () => {
+  test("snapshot: a follower behind the compacted log", () => {
     const group = led();
     group.isolate(3);
     for (const text of ["a", "b", "c"]) group.propose(1, text);
@@ -129,7 +134,7 @@ describe("exchanges", () => {
     check("snapshot", group);
   });
 
-  test("reads: one round for all that wait, from a follower too", () => {
+  test("reads: one round for all pending reads, also from a follower", () => {
     const group = led();
     say(group, "two reads at the leader; the one at a follower comes during their round");
     group.readAll(1, 2);

@@ -1,4 +1,4 @@
-/** Texts kept in test/golden. `npm run golden` rewrites them; the difference is read like code. */
+/** Golden files in test/golden. `npm run golden` rewrites them. Review the diff like code. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";

@@ -1,7 +1,7 @@
 /**
- * A group of cores with everything a host does around them, in the plainest form: a disk that forgets what was not
- * completed, a network that is a list, a state machine that is a hash. After every step the oracle compares them all
- * (docs/raft-notes.md section 13, O1-O9, O13). Nothing happens by itself: a test or the chaos driver moves each part.
+ * A simulated Raft group. Each core has a minimal host: a disk that loses incomplete writes, a network that is a list,
+ * and a state machine that is a hash. After every step the oracle checks all members (docs/raft-notes.md section 13,
+ * O1-O9, O13). Nothing happens by itself: a test or the chaos driver advances each part.
  */
 import type { LogIndex, MemberId } from "../../../src/base/ids.ts";
 import { logIndex, memberId, term } from "../../../src/base/ids.ts";
@@ -29,7 +29,9 @@ export class Disk {
   entries: Entry[] = [];
   state: MachineState;
 
-  /** Founders begin at index 1, so that a member without its configuration can only get it with a snapshot (M12). */
+  /**
+   * Initial members start at index 1, so that a member without its configuration can only get it from a snapshot (M12).
+   */
   constructor(conf: ConfState) {
     const born = conf.voters.length > 0 ? 1 : 0;
     this.state = { applied: born, term: born, hash: 0, conf };
@@ -83,7 +85,7 @@ export interface SimNode {
   writing: PersistBatch[];
   queue: Entry[];
   machine: MachineState;
-  /** Snapshots of which all bytes are here, by index. */
+  /** Fully received snapshots, by index. */
   arrived: Map<number, MachineState>;
   installing: boolean;
 }
@@ -94,7 +96,7 @@ export interface Packet {
   readonly toIncarnation: number;
   readonly fromIncarnation: number;
   readonly message: Message;
-  /** Of a snapshot stream: what it carries. */
+  /** The payload, if this is a snapshot stream. */
   readonly data: MachineState | undefined;
 }
 
@@ -103,14 +105,16 @@ export interface GroupOptions {
   readonly learners?: number;
   readonly config?: Partial<RaftConfig>;
   readonly seed?: number;
-  /** Batches that may be under way at once. */
+  /** The maximum number of batches in flight. */
   readonly writesMax?: number;
-  /** Does nothing of its own accord: writes and applies wait for the test. */
+  /** Writes and applies happen only when the test triggers them. */
   readonly manual?: boolean;
   readonly trace?: boolean;
-  /** Appends wait while a write is under way, and new commit indexes for the next `push`, as in src/replica/driver.ts. */
+  /**
+   * As in src/replica/driver.ts: holds appends while a write is in flight, and commit updates until the next `push`.
+   */
   readonly holds?: boolean;
-  /** Default: one that holds the whole group to all promises. */
+  /** Default: an oracle that checks all invariants on the whole group. */
   readonly oracle?: Oracle;
 }
 
@@ -126,7 +130,7 @@ export class Group {
   readonly options: GroupOptions;
   readonly lines: string[] = [];
   network: Packet[] = [];
-  /** `from>to` pairs that nothing passes. */
+  /** Blocked links, as `from>to`. */
   readonly blocked: Set<string> = new Set();
   nextRef = 1;
   readonly placed: Map<number, EntryId> = new Map();
@@ -145,7 +149,7 @@ export class Group {
     for (const id of [...voters, ...learners]) this.join(id, conf);
   }
 
-  /** A member with an empty disk. Without `conf`: M12, it learns its place from the log. */
+  /** Adds a member with an empty disk. Without `conf`, it learns the configuration from the log (M12). */
   join(
     id: MemberId,
     conf: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false },
@@ -216,7 +220,7 @@ export class Group {
     if (this.options.trace) this.lines.push(line);
   }
 
-  /** Hands the core something and carries out what it answers. */
+  /** Calls the core, and handles its output. */
   act(n: number | MemberId, deed: (raft: Raft) => void): void {
     const node = this.node(n);
     if (!node.up) return;
@@ -228,7 +232,7 @@ export class Group {
     for (let i = 0; i < count; i++) this.act(n, (raft) => raft.tick());
   }
 
-  /** What a member has held back leaves. */
+  /** Sends the messages that a member has held back. */
   push(node: SimNode): void {
     this.pump(node, "nothing");
   }
@@ -308,7 +312,7 @@ export class Group {
     if (!this.options.manual) while (node.writing.length > 0) this.completeWrite(node);
   }
 
-  /** The oldest write under way is durable. `acked` false: the process dies before it hears of it. */
+  /** Makes the oldest write in flight durable. If `acked` is false, the process dies before it sees the completion. */
   completeWrite(node: SimNode, acked = true): void {
     const batch = node.writing.shift();
     if (batch === undefined) return;
@@ -328,7 +332,7 @@ export class Group {
     this.pump(node);
   }
 
-  /** The state machine takes up to `count` entries in one turn. */
+  /** Applies up to `count` entries in one step. */
   apply(node: SimNode, count = Number.POSITIVE_INFINITY): void {
     let done = 0;
     while (node.queue.length > 0 && done < count) {
@@ -358,7 +362,7 @@ export class Group {
     if (!node.installing && node.arrived.size === 0) node.disk.state = node.machine;
   }
 
-  /** Keeps `trailing` entries below what is flushed. */
+  /** Compacts the log, keeping `trailing` entries below the flushed index. */
   release(node: SimNode, trailing: number): void {
     const index = node.disk.state.applied - trailing;
     if (index <= node.disk.base.index || node.installing || node.arrived.size > 0) return;
@@ -376,7 +380,7 @@ export class Group {
     );
   }
 
-  /** Takes one packet off the network and, unless it is lost on the way, hands it over. */
+  /** Takes one packet off the network, and delivers it unless it is lost. */
   deliver(at: number, keep = false): boolean {
     const packet = this.network[at]!;
     if (!keep) this.network.splice(at, 1);
@@ -392,7 +396,7 @@ export class Group {
     return true;
   }
 
-  /** N6-N8: only what the core is installing, or a write under way still brings to disk, is kept. */
+  /** Keeps only the snapshots that the core is installing, or that a write in flight is persisting (N6-N8). */
   #forgetUnused(node: SimNode): void {
     for (const index of node.arrived.keys()) {
       const writing = node.writing.some(({ install }) => install?.index === index);
@@ -437,7 +441,7 @@ export class Group {
     return this.proposeAll(n, [text])[0]!;
   }
 
-  /** In one burst. */
+  /** Proposes all texts in one burst. */
   proposeAll(n: number | MemberId, texts: readonly (string | undefined)[]): number[] {
     const proposals = texts.map((text) => {
       const ref = this.nextRef++;
@@ -460,7 +464,7 @@ export class Group {
     return this.readAll(n, 1)[0]!;
   }
 
-  /** In one burst. */
+  /** Issues `count` reads in one burst. */
   readAll(n: number | MemberId, count: number): number[] {
     const refs = Array.from({ length: count }, () => this.nextRef++);
     for (const ref of refs) this.oracle.readIssued(ref, this);
@@ -470,7 +474,7 @@ export class Group {
     return refs;
   }
 
-  /** Everything that is under way comes to its end, in order, without time passing. */
+  /** Completes everything in flight, in order, without advancing time. */
   settle(most = 20_000): void {
     for (let i = 0; i < most; i++) {
       if (!this.#settleOne()) return;
@@ -494,13 +498,13 @@ export class Group {
     return true;
   }
 
-  /** `n` campaigns, and wins if nothing stands in the way. */
+  /** Member `n` campaigns, and wins unless something prevents it. */
   elect(n: number | MemberId): void {
     this.act(n, (raft) => raft.campaign());
     this.settle();
   }
 
-  /** Ticks everybody, settling in between, until `done`. */
+  /** Ticks all members, settling in between, until `done`. */
   until(done: () => boolean, what: string, most = 400): void {
     for (let i = 0; i < most; i++) {
       if (done()) return;
@@ -510,7 +514,7 @@ export class Group {
     throw new Error(`O11: never happened: ${what}\n${this.summary()}`);
   }
 
-  /** Nothing passes between `n` and the others. */
+  /** Partitions member `n` from the others. */
   isolate(n: number | MemberId): void {
     const id = this.node(n).id;
     for (const other of this.nodes.keys()) {
@@ -524,7 +528,7 @@ export class Group {
     this.blocked.clear();
   }
 
-  /** Drops what is on its way, or the part of it that `which` names. */
+  /** Drops all packets in flight, or those that `which` selects. */
   lose(which: (packet: Packet) => boolean = () => true): void {
     this.network = this.network.filter((packet) => !which(packet));
   }

@@ -6,7 +6,7 @@ import { testSeed } from "../../support/seed.ts";
 const seed = testSeed();
 
 describe("Inflights", () => {
-  test("F1: is full at its count", () => {
+  test("is full at its message limit (F1)", () => {
     const window = new Inflights(2, 1000);
     window.add(1, 10);
     expect(window.full).toBe(false);
@@ -16,7 +16,7 @@ describe("Inflights", () => {
     expect(window.full).toBe(false);
   });
 
-  test("F1: the byte bound is soft by one message", () => {
+  test("may exceed its byte limit by one message (F1)", () => {
     const window = new Inflights(100, 50);
     window.add(1, 49);
     expect(window.full).toBe(false);
@@ -33,7 +33,7 @@ describe("Inflights", () => {
     expect(window.count).toBe(1);
   });
 
-  test(`counts like a list would (seed ${seed})`, () => {
+  test(`counts like a plain list (seed ${seed})`, () => {
     const step = fc.oneof(
       { weight: 5, arbitrary: fc.record({ add: fc.nat(30) }) },
       { weight: 3, arbitrary: fc.record({ free: fc.nat(40) }) },

@@ -16,7 +16,7 @@ function log(base: readonly [number, number], terms: readonly number[]): RaftLog
 const indexes = (entries: readonly Entry[]): number[] => entries.map(({ index }) => index);
 
 describe("RaftLog", () => {
-  test("V4: entries are contiguous and terms never fall", () => {
+  test("entries are contiguous, and terms never decrease (V4)", () => {
     const some = log([2, 1], [1, 3]);
     expect(() => some.append(entry(6, 3))).toThrow("V4");
     expect(() => some.append(entry(5, 2))).toThrow("V4");
@@ -24,18 +24,18 @@ describe("RaftLog", () => {
     expect(some.lastIndex).toBe(5);
   });
 
-  test("K2, A2: the base's term is known, what lies below it is not", () => {
+  test("knows the term of its base, but nothing below it (K2, A2)", () => {
     const some = log([5, 2], [3]);
     expect([4, 5, 6, 7].map((i) => some.termAt(i))).toEqual([undefined, 2, 3, undefined]);
     expect(some.entryAt(5)).toBeUndefined();
     expect(some.entryAt(6)?.term).toBe(3);
   });
 
-  test("V3: nothing at or below the base is cut", () => {
+  test("never truncates at or below its base (V3)", () => {
     expect(() => log([5, 2], [3]).truncateFrom(5)).toThrow("V3");
   });
 
-  test("W3: a cut of what was handed out is reported once, of what was not never", () => {
+  test("reports a log truncation once, and only if the entries were already in a PersistBatch (W3)", () => {
     const some = log([0, 0], [1, 1, 1]);
     some.append(entry(4, 1));
     some.truncateFrom(4);
@@ -51,7 +51,7 @@ describe("RaftLog", () => {
     expect(some.hasUnwritten).toBe(false);
   });
 
-  test("N9: a reset leaves nothing of the old log", () => {
+  test("a reset leaves nothing of the old log (N9)", () => {
     const some = log([0, 0], [1, 1, 1, 2, 2]);
     some.reset({ index: at(3), term: term(4) });
     expect([some.lastIndex, some.lastTerm, some.termAt(4), some.termAt(2)]).toEqual([3, 4, undefined, undefined]);
@@ -59,7 +59,7 @@ describe("RaftLog", () => {
     expect(some.takeUnwritten().truncateFrom).toBeUndefined();
   });
 
-  test("F5: a message holds what fits, and always one entry", () => {
+  test("returns as many entries as fit into a message, and at least one (F5)", () => {
     const some = log([0, 0], [1, 1, 1]);
     const size = entryBytes(some.entryAt(1)!);
     expect(indexes(some.entriesFrom(1, 1))).toEqual([1]);
@@ -69,7 +69,7 @@ describe("RaftLog", () => {
     expect(() => log([5, 2], [3]).entriesFrom(5, 100)).toThrow("F6");
   });
 
-  test("J3: what was handed out does not follow the log", () => {
+  test("returned entries are unaffected by later changes to the log (J3)", () => {
     const some = log([0, 0], [1, 1]);
     const before = some.entriesFrom(1, 1000);
     some.append(entry(3, 1));
@@ -77,7 +77,7 @@ describe("RaftLog", () => {
     expect(indexes(before)).toEqual([1, 2]);
   });
 
-  test("M9: knows where its configuration changes are", () => {
+  test("tracks the indexes of its configuration changes (M9)", () => {
     const some = new RaftLog({ index: at(0), term: term(0) }, [
       entry(1, 1),
       entry(2, 1, "", "confChange"),
@@ -93,7 +93,7 @@ describe("RaftLog", () => {
     expect(some.hasConfChange(0, 9)).toBe(false);
   });
 
-  test("U2: the overhead that limits count is what the codec adds", () => {
+  test("the entry overhead in the limits equals what the codec adds (U2)", () => {
     const one = entry(1, 1, "hello");
     const bytes = (entries: readonly Entry[]): number => encodeMessage({ ...append(1, [0, 0], []), entries }).length;
     expect(bytes([one]) - bytes([])).toBe(entryBytes(one));
@@ -109,11 +109,11 @@ describe("RaftLog", () => {
     ["what is asked, if it lies below the base", [10, 4], [5], [6, 9], 6],
     ["the empty log's end", [0, 0], [2, 2], [2, 1], 0],
   ];
-  test.each(FLOORS)("A7, A9: floor finds %s", (_, base, terms, [index, of], expected) => {
+  test.each(FLOORS)("findConflictByTerm finds %s (A7, A9)", (_, base, terms, [index, of], expected) => {
     expect(log(base, terms).findConflictByTerm(index, of)).toBe(expected);
   });
 
-  test(`answers like an array would, through appends, cuts and releases (seed ${seed})`, () => {
+  test(`behaves like an array across appends, truncations and compactions (seed ${seed})`, () => {
     const step = fc.oneof(
       { weight: 6, arbitrary: fc.record({ add: fc.nat(2) }) },
       { weight: 2, arbitrary: fc.record({ cut: fc.nat(12) }) },
@@ -122,7 +122,7 @@ describe("RaftLog", () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const some = log([0, 0], []);
-        /** Term by index; what is released stays as `undefined`. */
+        /** The term at each index. Compacted entries are `undefined`. */
         let slow: (number | undefined)[] = [0];
         let base = 0;
         let now = 1;

@@ -9,7 +9,7 @@ import { conf, m } from "./core.ts";
 
 const seed = testSeed();
 
-/** `+4` adds a voter, `~4` a learner, `-4` removes, `=4` updates. An empty text leaves. */
+/** `+4` adds a voter, `~4` adds a learner, `-4` removes, `=4` updates. An empty text leaves the joint configuration. */
 function change(text: string, transition: ConfChange["transition"] = "auto"): ConfChange {
   const ACTIONS = { "+": "addVoter", "~": "addLearner", "-": "remove", "=": "updateNode" } as const;
   const steps: ConfChangeStep[] = text
@@ -69,7 +69,7 @@ describe("changeConf", () => {
     if (result.ok) expect(validateConf(result.conf)).toBeUndefined();
   });
 
-  test(`every result is well formed, and consecutive quorums meet (seed ${seed})`, () => {
+  test(`every result is well formed, and consecutive quorums intersect (seed ${seed})`, () => {
     const step = fc.record({
       action: fc.constantFrom("addVoter" as const, "addLearner" as const, "remove" as const, "updateNode" as const),
       id: fc.integer({ min: 1, max: 5 }).map(m),
@@ -94,20 +94,20 @@ describe("changeConf", () => {
     );
   });
 
-  /** Every set of members that decides in `a` shares one with every set that decides in `b`. */
+  /** Whether every quorum of `a` intersects every quorum of `b`. */
   function quorumsMeet(a: ConfState, b: ConfState): boolean {
     const decides = (of: ConfState, set: number): boolean =>
       [of.voters, of.votersOutgoing].every((half) => {
         const have = half.filter((id) => (set & (1 << Number(id))) !== 0).length;
         return half.length === 0 || have >= majority(half.length);
       });
-    // If a set decides in one, its complement must not decide in the other.
+    // If a set is a quorum of one, its complement must not be a quorum of the other.
     for (let set = 0; set < 1 << 6; set++) if (decides(a, set) && decides(b, ~set & 0x3f)) return false;
     return true;
   }
 });
 
-describe("confFault", () => {
+describe("validateConf", () => {
   const BAD: readonly [string, ConfState, string][] = [
     ["ids out of order", { ...three, voters: [m(2), m(1)] }, "ascending"],
     ["an id twice", { ...three, voters: [m(1), m(1)] }, "ascending"],
@@ -118,7 +118,7 @@ describe("confFault", () => {
     ["learners without voters", conf([], { learners: [2] }), "no voters"],
     ["autoLeave alone", { ...three, autoLeave: true }, "autoLeave"],
   ];
-  test.each(BAD)("V9: names %s", (_, bad, expected) => {
+  test.each(BAD)("reports %s (V9)", (_, bad, expected) => {
     expect(validateConf(bad)).toContain(expected);
   });
 
@@ -128,7 +128,7 @@ describe("confFault", () => {
 });
 
 describe("isVoter and isMember", () => {
-  test("B27: the outgoing half and those who wait to become learners belong", () => {
+  test("include outgoing voters and pending learners (B27)", () => {
     expect([1, 2, 3, 4, 5].map((n) => isVoter(joint, m(n)))).toEqual([true, true, true, true, false]);
     const leaving = conf([1], { votersOutgoing: [1, 2, 3], learnersNext: [3] });
     expect([1, 2, 3, 4].map((n) => isMember(leaving, m(n)))).toEqual([true, true, true, false]);

@@ -1,4 +1,4 @@
-/** One thing that happens to a group, as plain data: fast-check can draw it, print it, and leave it out. */
+/** One event in a group, as plain data, so that fast-check can generate, print and shrink it. */
 import fc from "fast-check";
 import type { MemberId } from "../../../src/base/ids.ts";
 import type { ConfChangeStep } from "../../../src/raft/membership-types.ts";
@@ -12,11 +12,11 @@ export type Move =
   | { readonly kind: "cut" | "transfer" | "unreachable"; readonly n: number; readonly other: number }
   | { readonly kind: "change"; readonly n: number; readonly steps: readonly ConfChangeStep[]; readonly joint: boolean }
   | { readonly kind: "run"; readonly ticks: number }
-  /** Messages pass in order and disks work, but for one member's. */
+  /** Messages are delivered in order, and all disks work except one member's. */
   | { readonly kind: "flow"; readonly count: number; readonly stalled: number }
-  /** One member stands still with its packets while the others go on. */
+  /** One member is paused, with its packets, while the others continue. */
   | { readonly kind: "sleep"; readonly n: number; readonly ticks: number }
-  /** A read and a write at everybody who believes that it leads. */
+  /** A read and a write at every member that believes it is the leader. */
   | { readonly kind: "ask" }
   | { readonly kind: "heal" };
 
@@ -61,7 +61,7 @@ export function perform(group: Group, move: Move): void {
     case "duplicate": {
       const packet = network[move.at % Math.max(1, network.length)];
       if (packet === undefined) return;
-      // Proposals and streams travel at most once: the host's connections repeat nothing.
+      // Proposals and streams are delivered at most once, because the host's connections never duplicate messages.
       const { kind } = packet.message;
       const once = packet.data !== undefined || kind === "forwardPropose" || kind === "proposeRejected";
       group.deliver(network.indexOf(packet), move.kind === "duplicate" && !once);
@@ -69,7 +69,7 @@ export function perform(group: Group, move: Move): void {
     }
     case "lose": {
       const packet = network[move.at % Math.max(1, network.length)];
-      // The host hears how each stream ends.
+      // The host is notified of the outcome of each stream.
       if (packet !== undefined && packet.data === undefined) network.splice(network.indexOf(packet), 1);
       return;
     }

@@ -1,4 +1,6 @@
-/** Sees every node's memory and disk at once, and holds them to O1-O9 and O13. Throws at the first lie. */
+/**
+ * The invariant checker. It sees every node's memory and disk, checks O1-O9 and O13, and throws at the first violation.
+ */
 import { logIndex, type MemberId } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { ConfState } from "../../../src/raft/membership-types.ts";
@@ -28,7 +30,7 @@ function sameIds(a: readonly MemberId[], b: readonly MemberId[]): boolean {
   return a.length === b.length && a.every((id, i) => id === b[i]);
 }
 
-/** What a run went through. A chaos that never elects or crashes anybody proves nothing. */
+/** The coverage of a run. A run without elections or crashes proves nothing. */
 export interface Counts {
   elections: number;
   commits: number;
@@ -61,15 +63,18 @@ export class Oracle {
     crashes: 0,
     writesForgotten: 0,
   };
-  /** Term of the last campaign that a transfer began, by member. */
+  /** For each member, the term of its last campaign that a leadership transfer started. */
   readonly #privileged = new Map<MemberId, number>();
   /** O1. */
   readonly #leaders = new Map<number, string>();
   /** O2, by index and term. */
   readonly #identities = new Map<string, Identity>();
-  /** O4, O7: the one history. */
+  /** The single committed history (O4, O7). */
   readonly committedTerms: number[] = [0, 1];
-  /** O3: the term in which each became committed. A leader of an earlier one may win late and need not have it. */
+  /**
+   * The term in which each entry was committed. A leader of an earlier term may win late, and need not have the entry
+   * (O3).
+   */
   readonly #committedIn: number[] = [0, 1];
   readonly #hashes: number[] = [0, 0];
   /** O6. */
@@ -77,11 +82,11 @@ export class Oracle {
   /** O8. */
   readonly #confs = new Map<number, string>();
   #lastConf: ConfState | undefined;
-  /** O9: what was committed anywhere when each read was issued. */
+  /** The highest commit index of any member when each read was issued (O9). */
   readonly #reads = new Map<number, number>();
   readonly #seen = new Map<MemberId, Seen>();
 
-  /** O8: where the chain of configurations begins. */
+  /** Records the first configuration of the chain (O8). */
   founded(conf: ConfState): void {
     this.#lastConf = conf;
   }
@@ -198,7 +203,7 @@ export class Oracle {
     const who = `${node.id} incarnation ${node.incarnation}`;
     const known = this.#leaders.get(term);
     if (known !== undefined && known !== who) broken("O1", `term ${term} is led by ${known} and by ${who}`);
-    // E6: or it could forget that it did, and lead the term once more (B01).
+    // Otherwise it could forget its vote, and lead the same term again (E6, B01).
     const { hardState } = node.disk;
     if (hardState.term !== term || hardState.votedFor !== node.id)
       broken("O6", `${who} leads ${term} on a vote in memory`);

@@ -1,4 +1,4 @@
-/** Messages and takes as one line of text each, for golden exchanges. */
+/** Formats messages, `Ready`s and writes as one line each, for golden traces. */
 import type { MemberId } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { PersistBatch, Ready } from "../../../src/raft/ready.ts";

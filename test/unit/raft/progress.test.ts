@@ -10,13 +10,13 @@ function progress(n: number, more: Partial<Progress> = {}): Progress {
 }
 
 describe("Progress", () => {
-  test("a probe never starts at or below what is known to match (V6)", () => {
+  test("a probe never starts at or below the match index (V6)", () => {
     const one = progress(1, { match: 7, next: 12 });
     one.becomeProbe(3, true);
     expect([one.state, one.next, one.paused]).toEqual(["probe", 8, true]);
   });
 
-  test("streaming starts right above the match, with an empty window", () => {
+  test("replication starts right above the match index, with an empty window", () => {
     const one = progress(1, { match: 7, next: 12, paused: true });
     one.inflights.add(11, 10);
     one.becomeReplicate();
@@ -30,7 +30,7 @@ describe("Progress", () => {
     expect([one.state, one.snapshotSession, one.force, one.inflights.count]).toEqual(["snapshot", 9, false, 0]);
   });
 
-  test("A16: a probe forgets which commit was told beyond the match", () => {
+  test("a probe forgets a commit index sent beyond the match index (A16)", () => {
     const one = progress(1, { match: 7, sentCommit: 11 });
     one.becomeProbe(8, false);
     expect(one.sentCommit).toBe(7);
@@ -59,7 +59,7 @@ describe("quorumReached", () => {
     expect(quorumReached(peers, (peer) => peer.readAck)).toBe(expected);
   });
 
-  test("C1: a quorum is active or it is not", () => {
+  test("reports whether a quorum is active (C1)", () => {
     const peers = [1, 2, 3].map((n) => progress(n, { recentActive: n === 1 }));
     expect(quorumReached(peers, (peer) => Number(peer.recentActive))).toBe(0);
     peers[2]!.recentActive = true;
@@ -68,7 +68,7 @@ describe("quorumReached", () => {
 });
 
 describe("membersOf", () => {
-  test("J2: names everybody once, in id order", () => {
+  test("lists each member once, in id order (J2)", () => {
     const all = conf([1, 4], { votersOutgoing: [1, 3], learners: [2], learnersNext: [3] });
     expect(membersOf(all)).toEqual([m(1), m(2), m(3), m(4)]);
   });

@@ -1,7 +1,7 @@
 /**
- * Any sequence of moves: after each one the oracle holds all cores to the safety properties (O1-O9, O13 of
- * docs/raft-notes.md), and after the last the group is left alone and has to recover (O11). What fast-check finds it
- * shrinks to the fewest moves, and prints with the seed and path that show it again.
+ * Property test over random sequences of moves. After each move, the oracle checks the safety properties on all cores
+ * (O1-O9, O13 of docs/raft-notes.md). After the last move the faults stop, and the group must recover (O11). fast-check
+ * shrinks a failure to the fewest moves, and prints the seed and path that reproduce it.
  */
 import fc from "fast-check";
 import { describe, test } from "vitest";

@@ -23,7 +23,7 @@ describe("majority", () => {
 });
 
 describe("voteResult", () => {
-  /** `y` granted, `n` refused, `.` silent, for members 1, 2, 3 and so on. */
+  /** `y` is granted, `n` rejected and `.` silent, for members 1, 2, 3 and so on. */
   const CASES: readonly [string, readonly number[], readonly number[], string, string][] = [
     ["nobody to ask", [], [], "", "lost"],
     ["a sole voter that agrees", [1], [], "y", "won"],

@@ -1,4 +1,4 @@
-/** Linearizable reads without the log (rules R). */
+/** Read index: linearizable reads that bypass the log (thesis 6.4; rules R). */
 import { describe, expect, test } from "vitest";
 import { term } from "../../../src/base/ids.ts";
 import { ReadRounds } from "../../../src/raft/read-index.ts";
@@ -9,7 +9,7 @@ const read = (ref: number, index = 3) => ({ ref, from: undefined, index: at(inde
 const refs = (reads: readonly { readonly ref: number }[]): number[] => reads.map(({ ref }) => ref);
 
 describe("ReadRounds", () => {
-  test("R5: what arrives during a round waits for the next", () => {
+  test("a read that arrives during a round waits for the next (R5)", () => {
     const rounds = new ReadRounds();
     rounds.waiting.push(read(1));
     expect(rounds.begin()).toBe(1);
@@ -20,7 +20,7 @@ describe("ReadRounds", () => {
     expect(refs(rounds.confirm(2))).toEqual([2]);
   });
 
-  test("R1: parked reads get their index when they are released", () => {
+  test("parked reads get their index when they are released (R1)", () => {
     const rounds = new ReadRounds();
     rounds.parked.push(read(1, 3));
     rounds.unpark(at(8));
@@ -28,7 +28,7 @@ describe("ReadRounds", () => {
     expect(rounds.confirm(1)).toEqual([read(1, 8)]);
   });
 
-  test("R7: all of them are there to be failed", () => {
+  test("returns all pending reads, so that they can be failed (R7)", () => {
     const rounds = new ReadRounds();
     rounds.waiting.push(read(1));
     rounds.begin();
@@ -39,7 +39,7 @@ describe("ReadRounds", () => {
     expect([rounds.count, rounds.takeAll()]).toEqual([0, []]);
   });
 
-  test("V11: a round does not begin before the last one ended", () => {
+  test("a round does not begin before the previous one has finished (V11)", () => {
     const rounds = new ReadRounds();
     rounds.waiting.push(read(1));
     rounds.begin();
@@ -48,7 +48,7 @@ describe("ReadRounds", () => {
 });
 
 describe("readIndex at the leader", () => {
-  test("R2, R5: reads of one burst share one round of heartbeats", () => {
+  test("reads of one burst share one round of heartbeats (R2, R5)", () => {
     const core = leader();
     core.raft.readIndex(1);
     core.raft.readIndex(2);
@@ -65,7 +65,7 @@ describe("readIndex at the leader", () => {
     expect(next[0]!.message.readRound).toBe(2);
   });
 
-  test("R4, B08: an answer to an earlier heartbeat confirms nothing", () => {
+  test("a response to an earlier heartbeat confirms nothing (R4, B08)", () => {
     const core = leader();
     core.tick().take();
     core.raft.readIndex(1);
@@ -75,7 +75,7 @@ describe("readIndex at the leader", () => {
     expect(core.reads).toEqual([]);
   });
 
-  test("R2: neither does one position twice from one voter, nor one that was never issued", () => {
+  test("a duplicate response, or one for a round never issued, confirms nothing (R2)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4, 5]) });
     core.raft.readIndex(1);
     core.take();
@@ -86,7 +86,7 @@ describe("readIndex at the leader", () => {
     expect(core.reads.length).toBe(1);
   });
 
-  test("R2: nor a learner's", () => {
+  test("a learner's response confirms nothing (R2)", () => {
     const core = leader({ conf: conf([1, 2, 3], { learners: [4] }) });
     core.raft.readIndex(1);
     core.take();
@@ -94,13 +94,13 @@ describe("readIndex at the leader", () => {
     expect(core.reads).toEqual([]);
   });
 
-  /** Who is asked for the next round. */
+  /** The members that get the heartbeat of the next round. */
   const asked = (core: Core, ref: number): number[] => {
     core.raft.readIndex(ref);
     return only(core.take(), "heartbeat").map(({ to }) => Number(to));
   };
 
-  test("R2: no more are asked than make a quorum with the leader, and those that echoed last", () => {
+  test("a round goes only to enough voters for a quorum, preferring the latest responders (R2)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4, 5], { learners: [6] }), config: { heartbeatTicks: 5 } });
     expect(asked(core, 1)).toEqual([2, 3]);
     core.tick().take();
@@ -109,7 +109,7 @@ describe("readIndex at the leader", () => {
     expect(asked(core, 2).sort()).toEqual([3, 5]);
   });
 
-  test("R2: of two that are as far, the one that answered first is asked", () => {
+  test("prefers the faster of two equally current voters (R2)", () => {
     const core = leader({ config: { heartbeatTicks: 1 } });
     expect(asked(core, 1)).toEqual([2]);
     core.tick().take();
@@ -117,13 +117,13 @@ describe("readIndex at the leader", () => {
     expect(asked(core, 2)).toEqual([3]);
   });
 
-  test("who passed a read on hears of the commit that it is answered with", () => {
+  test("a member that forwarded a read is sent the commit index of the response", () => {
     const core = leader();
     core.step(3, { kind: "forwardRead", ref: 9 });
     expect(only(core.take(), "heartbeat").map(({ to }) => Number(to))).toEqual([2, 3]);
   });
 
-  test("R2: a round that nobody answers is everybody's from the next tick on", () => {
+  test("a round without a response goes to all members from the next tick on (R2)", () => {
     const core = leader({ config: { heartbeatTicks: 5 } });
     expect(asked(core, 1)).toEqual([2]);
     const again = only(core.tick().take(), "heartbeat");
@@ -133,17 +133,17 @@ describe("readIndex at the leader", () => {
     ]);
     core.step(3, beat(1, 1)).take();
     expect(core.reads.length).toBe(1);
-    // Nothing is under way: the next heartbeat comes when it is due.
+    // No round is in flight, so the next heartbeat comes on schedule.
     expect(only(core.tick().take(), "heartbeat")).toEqual([]);
     expect(asked(core, 2)).toEqual([3]);
   });
 
-  test("M3: in a joint configuration everybody is asked", () => {
+  test("in a joint configuration a round goes to all voters (M3)", () => {
     const core = leader({ conf: conf([1, 2, 3], { votersOutgoing: [1, 4, 5] }) });
     expect(asked(core, 1)).toEqual([2, 3, 4, 5]);
   });
 
-  test("whom reads never ask hears of the leader as often as ever", () => {
+  test("a member that rounds never include still gets regular heartbeats", () => {
     const core = leader({ config: { heartbeatTicks: 3 } });
     const heard: number[] = [];
     for (let tick = 1; tick <= 9; tick++) {
@@ -154,7 +154,7 @@ describe("readIndex at the leader", () => {
     expect(heard).toEqual([3, 6, 9]);
   });
 
-  test("R3, B04: a ref asked again has a round of its own", () => {
+  test("a retried ref gets its own round (R3, B04)", () => {
     const core = leader();
     core.raft.readIndex(7);
     core.take();
@@ -163,7 +163,7 @@ describe("readIndex at the leader", () => {
     acknowledgeAll(core, core.settle());
     core.raft.readIndex(7);
     core.take();
-    // The other voter's answer to the first attempt.
+    // The other voter's response to the first attempt.
     core.step(3, beat(1, 1)).take();
     expect(core.reads).toEqual([{ ref: 7, index: 1 }]);
     core.step(3, beat(1, 2)).take();
@@ -173,7 +173,7 @@ describe("readIndex at the leader", () => {
     ]);
   });
 
-  test("R1, B47: parked until an entry of its own term is committed, then read at that commit", () => {
+  test("parks a read until an entry of its own term is committed, then uses that commit index (R1, B47)", () => {
     const core = new Core({ log: [1, 1], commit: 1, term: 1 });
     core.raft.campaign();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
@@ -191,7 +191,7 @@ describe("readIndex at the leader", () => {
     expect(core.reads).toEqual([{ ref: 1, index: 3 }]);
   });
 
-  test("R6, B02: a sole voter answers alone, once an entry of its own term is committed", () => {
+  test("a sole voter responds alone, once an entry of its own term is committed (R6, B02)", () => {
     const core = new Core({ conf: conf([1]), log: [1, 1], commit: 1 });
     core.raft.campaign();
     core.take();
@@ -207,12 +207,12 @@ describe("readIndex at the leader", () => {
     expect(core.reads.length).toBe(2);
   });
 
-  test("R6, B03: a removed leader does not take the last voter for itself", () => {
+  test("a removed leader does not mistake itself for the sole voter (R6, B03)", () => {
     const group = new Group({ voters: 2, manual: true });
     group.elect(1);
     group.settle();
     group.change(1, { steps: [{ action: "remove", id: m(1) }] });
-    // Its own step-down waits for the host: what it is asked before that is not answered.
+    // Its step-down waits for the host. It must not serve reads in the meantime.
     for (let i = 0; i < 20 && group.node(1).queue.length === 0; i++) {
       for (const node of group.up) group.completeWrite(node);
       while (group.network.length > 0) group.deliver(0);
@@ -231,7 +231,7 @@ describe("readIndex at the leader", () => {
     expect(one.raft.status().role).toBe("leader");
   });
 
-  test("M8, B07: a read that waits is answered when the quorum shrinks to who has answered", () => {
+  test("a pending read completes when the configuration shrinks to the leader alone (M8, B07)", () => {
     const core = leader({ conf: conf([1, 2]) });
     const change = {
       steps: [{ action: "remove" as const, id: m(2) }],
@@ -250,7 +250,7 @@ describe("readIndex at the leader", () => {
     expect(core.reads.map(({ ref }) => ref)).toEqual([5]);
   });
 
-  test("M8, B07: or to who has answered, among others", () => {
+  test("a pending read completes when the quorum shrinks to the voters that responded (M8, B07)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4]) });
     const steps = [{ action: "remove" as const, id: m(4) }];
     const change = { steps, transition: "auto" as const, context: new Uint8Array() };
@@ -266,7 +266,7 @@ describe("readIndex at the leader", () => {
     expect(core.reads).toEqual([{ ref: 5, index: 2 }]);
   });
 
-  test("R7, B48: stepping down fails every one by name, the forwarded ones too", () => {
+  test("stepping down fails all pending reads with a reason, including forwarded ones (R7, B48)", () => {
     const core = leader();
     core.raft.readIndex(1);
     core.take();
@@ -281,7 +281,7 @@ describe("readIndex at the leader", () => {
     expect(answers).toEqual([{ to: 3, message: { kind: "readResponse", ref: 30, index: undefined } }]);
   });
 
-  test("the bound on pending reads has a name", () => {
+  test("drops reads beyond the limit with a specific reason", () => {
     const core = leader({ config: { pendingReadsMax: 2 } });
     for (const ref of [1, 2, 3]) core.raft.readIndex(ref);
     core.step(2, { kind: "forwardRead", ref: 4 });
@@ -290,7 +290,7 @@ describe("readIndex at the leader", () => {
     expect(answers.map(({ to, message }) => [to, message.ref, message.index])).toEqual([[2, 4, undefined]]);
   });
 
-  test("B05, B06: a leader that was cut off serves nothing from before it was", () => {
+  test("a partitioned leader serves no stale read (B05, B06)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.isolate(1);
@@ -304,8 +304,8 @@ describe("readIndex at the leader", () => {
   });
 });
 
-describe("readIndex elsewhere", () => {
-  test("R8: is sent to the leader, and its answer is good for that attempt alone", () => {
+describe("readIndex at a follower or learner", () => {
+  test("is forwarded to the leader, whose response is valid only for that attempt (R8)", () => {
     const core = new Core({ term: 1 }).step(2, heartbeat(1));
     core.raft.readIndex(5);
     expect(only(core.take(), "forwardRead")).toEqual([{ to: 2, message: { kind: "forwardRead", ref: 5 } }]);
@@ -316,7 +316,7 @@ describe("readIndex elsewhere", () => {
     expect(core.reads).toEqual([{ ref: 5, index: 9 }]);
   });
 
-  test("R8, M11: a learner asks too, and the leader confirms before it answers", () => {
+  test("a learner forwards too, and the leader confirms before it responds (R8, M11)", () => {
     const group = new Group({ voters: 3, learners: 1 });
     group.elect(1);
     const ref = group.read(4);
@@ -325,7 +325,7 @@ describe("readIndex elsewhere", () => {
     expect(group.reads.get(ref)?.index).toBe(group.node(1).raft.status().commit);
   });
 
-  test("R8, B48: without a leader, refused by it, or the leader gone: dropped by name", () => {
+  test("is dropped with a reason if there is no leader, the leader rejects it, or the leader is lost (R8, B48)", () => {
     const core = new Core({ term: 1 });
     core.raft.readIndex(1);
     core.step(2, heartbeat(1));
@@ -339,14 +339,14 @@ describe("readIndex elsewhere", () => {
     expect(core.readsDropped).toEqual([1, 2, 3, 4].map((ref) => ({ ref, reason: "noLeader" })));
   });
 
-  test("R8: who does not lead refuses what was sent to it", () => {
+  test("a non-leader rejects a forwarded read (R8)", () => {
     const core = new Core({ term: 1 }).step(2, heartbeat(1)).step(3, { kind: "forwardRead", ref: 8 });
     expect(only(core.take(), "readResponse")).toEqual([
       { to: 3, message: { kind: "readResponse", ref: 8, index: undefined } },
     ]);
   });
 
-  test("R8, U6: beyond the bound the oldest forwarded read gives way, so lost answers do not end all reads", () => {
+  test("at the limit the oldest forwarded read is evicted, so lost responses do not block all reads (R8, U6)", () => {
     const core = new Core({ term: 1, config: { pendingReadsMax: 1 } }).step(2, heartbeat(1));
     core.raft.readIndex(1);
     core.raft.readIndex(2);

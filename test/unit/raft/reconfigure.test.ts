@@ -1,4 +1,4 @@
-/** Changes of membership, from the proposal to the last consequence (rules M). */
+/** Membership changes, from the proposal to all of their effects (rules M). */
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { decodeConfChange, encodeConfChange } from "../../../src/raft/codec.ts";
@@ -13,7 +13,7 @@ function change(action: ConfChange["steps"][number]["action"], ...ids: number[])
 const voters = (group: Group, n: number): bigint[] => [...group.node(n).raft.conf.voters];
 
 describe("proposeConfChange", () => {
-  test("M4: one at a time: the next waits until the last is applied", () => {
+  test("allows one change at a time, until it is applied (M4)", () => {
     const core = leader();
     core.raft.proposeConfChange(1, change("addLearner", 4));
     core.raft.proposeConfChange(2, change("addLearner", 5));
@@ -22,7 +22,7 @@ describe("proposeConfChange", () => {
     expect(core.dropped).toEqual([{ ref: 2, reason: "confChangePending" }]);
   });
 
-  test("M4: not before the leader has applied what lay in its log when it was elected", () => {
+  test("waits until the leader has applied the log it had at its election (M4)", () => {
     const core = new Core({ log: [1, 1], commit: 0 });
     core.raft.campaign();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
@@ -45,7 +45,7 @@ describe("proposeConfChange", () => {
     expect(core.placed.map(({ ref }) => ref)).toEqual([3]);
   });
 
-  test("M4, B28: not before an entry of the leader's own term is committed", () => {
+  test("waits until an entry of the leader's own term is committed (M4, B28)", () => {
     const core = new Core({ log: [1], commit: 1, applied: 1 });
     core.raft.campaign();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
@@ -58,7 +58,7 @@ describe("proposeConfChange", () => {
     expect(core.dropped).toEqual([{ ref: 1, reason: "confChangePending" }]);
   });
 
-  test("M3: what does not fit is refused before it is anywhere", () => {
+  test("rejects an invalid change before appending it (M3)", () => {
     const core = leader({ conf: conf([1]) });
     core.settle();
     core.raft.proposeConfChange(1, change("remove", 1));
@@ -68,7 +68,7 @@ describe("proposeConfChange", () => {
     expect(core.raft.status().lastIndex).toBe(1);
   });
 
-  test("a follower sends it on; without a leader it is dropped", () => {
+  test("is forwarded by a follower, and dropped without a leader", () => {
     const core = new Core({ term: 1 });
     core.raft.proposeConfChange(1, change("addVoter", 4));
     core.step(2, heartbeat(1));
@@ -80,8 +80,8 @@ describe("proposeConfChange", () => {
   });
 });
 
-describe("a change of membership", () => {
-  test("M2: takes effect when it is applied, with everything that counts", () => {
+describe("a membership change", () => {
+  test("takes full effect when it is applied (M2)", () => {
     const core = leader();
     core.raft.proposeConfChange(1, change("addVoter", 4));
     core.sync();
@@ -97,7 +97,7 @@ describe("a change of membership", () => {
     expect(core.raft.status().commit).toBe(3);
   });
 
-  test("M7: a new member is probed at once, and the others keep their places", () => {
+  test("probes a new member at once, and keeps the progress of the others (M7)", () => {
     const core = leader();
     core.raft.proposeConfChange(1, change("addLearner", 4));
     acknowledgeAll(core, core.sync(), [3]);
@@ -109,7 +109,7 @@ describe("a change of membership", () => {
     expect(only(core.take(), "append").map(({ to }) => to)).toContain(4);
   });
 
-  test("M6: a veto changes nothing, on anybody", () => {
+  test("changes nothing on any member if it is vetoed (M6)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.change(1, { steps: [{ action: "remove", id: m(3) }], context: VETO });
@@ -121,7 +121,7 @@ describe("a change of membership", () => {
     expect(voters(group, 1).length).toBe(2);
   });
 
-  test("Q5: nothing behind a change is applied before it is", () => {
+  test("is applied before any later entry (Q5)", () => {
     const data = encodeConfChange(change("addVoter", 4));
     const entries = [{ ...entry(1, 1), kind: "confChange" as const, data }, entry(2, 1)];
     const core = new Core({ entries, commit: 2 });
@@ -135,12 +135,12 @@ describe("a change of membership", () => {
     expect(core.committed.length).toBe(2);
   });
 
-  test("M2: a change that was not handed out cannot have been applied", () => {
+  test("cannot be applied before it was handed out (M2)", () => {
     const core = new Core({ log: [1], commit: 1 });
     expect(() => core.raft.applyConfChange(at(1), change("addVoter", 4))).toThrow("M2");
   });
 
-  test("M8: a commit that only the new quorum allows is made at once", () => {
+  test("commits at once what only the new quorum allows (M8)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4]) });
     core.raft.proposeConfChange(1, change("remove", 4));
     acknowledgeAll(core, core.sync(), [4]);
@@ -167,12 +167,12 @@ describe("a change of membership", () => {
     return core;
   }
 
-  test("M8, M14: a removed leader refuses, and goes once a quorum of the others knows of the commit", () => {
+  test("a removed leader rejects proposals, and steps down once a quorum of the others knows the commit (M8, M14)", () => {
     const core = removed();
-    // Whether or not appends are held back: they may be lost, so a heartbeat tells it too.
+    // Appends may be held back or lost, so a heartbeat carries the commit index too.
     expect(core.raft.takeReady("appends")?.dropped).toEqual([{ ref: 2, reason: "notMember" }]);
     core.take();
-    // Two others: one is no quorum, and an echo of an older heartbeat proves nothing.
+    // Two other voters remain. One is not a quorum, and a response to an older heartbeat proves nothing.
     core.step(2, beat(1, 1));
     core.step(3, beat(1, 0));
     expect(core.role).toBe("leader");
@@ -185,7 +185,7 @@ describe("a change of membership", () => {
     expect([core.role, core.take()]).toEqual(["follower", []]);
   });
 
-  test("M8, C1: a removed leader that nobody answers steps down all the same", () => {
+  test("a removed leader steps down even without responses (M8, C1)", () => {
     const core = removed();
     core.tick(20);
     core.take();
@@ -193,7 +193,7 @@ describe("a change of membership", () => {
     expect([core.role, core.take()]).toEqual(["follower", []]);
   });
 
-  test("M14: that a change is committed is written as soon as it is applied", () => {
+  test("its commit index is persisted as soon as it is applied (M14)", () => {
     const core = new Core({
       entries: [{ ...entry(1, 1), kind: "confChange", data: encodeConfChange(change("remove", 3)) }],
     });
@@ -202,7 +202,7 @@ describe("a change of membership", () => {
     expect(core.begin()?.hardState.commit).toBe(1);
   });
 
-  test("M8: the others go on without it", () => {
+  test("the others continue without a removed leader (M8)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.change(1, { steps: [{ action: "remove", id: m(1) }] });
@@ -214,7 +214,7 @@ describe("a change of membership", () => {
     expect(group.leader()!.raft.status().commit).toBe(group.placed.get(ref)!.index);
   });
 
-  test("M9, B25: nobody campaigns with a committed change unapplied", () => {
+  test("no member campaigns with a committed change unapplied (M9, B25)", () => {
     const data = encodeConfChange(change("addVoter", 4));
     const entries = [{ ...entry(1, 1), kind: "confChange" as const, data }];
     const core = new Core({ entries, commit: 1 });
@@ -226,7 +226,7 @@ describe("a change of membership", () => {
     expect(core.tick().role).toBe("preCandidate");
   });
 
-  test("B25: nor does a slow state machine make two quorums", () => {
+  test("a slow state machine cannot cause two disjoint quorums (B25)", () => {
     const group = new Group({ voters: 3, manual: true });
     group.elect(1);
     group.settle();
@@ -247,7 +247,7 @@ describe("a change of membership", () => {
     expect(group.node(2).raft.status().role).toBe("preCandidate");
   });
 
-  test("B24, A12: removed and added again, a member begins a new session", () => {
+  test("a member that is removed and added again starts a new session (B24, A12)", () => {
     const core = leader({ conf: conf([1, 2], { learners: [3] }) });
     core.raft.propose([{ ref: 9, data: EMPTY }]);
     acknowledgeAll(core, core.settle());
@@ -270,7 +270,7 @@ describe("a change of membership", () => {
     expect(core.peer(3).match).toBe(3);
   });
 
-  test("M11, B30: a learner counts for no commit", () => {
+  test("a learner does not count towards a commit (M11, B30)", () => {
     const core = leader({ conf: conf([1, 2, 3], { learners: [4, 5] }) });
     core.raft.propose([{ ref: 1, data: EMPTY }]);
     core.settle();
@@ -278,7 +278,7 @@ describe("a change of membership", () => {
     expect(core.raft.status().commit).toBe(1);
   });
 
-  test("M12: a member that joins learns its place from the log", () => {
+  test("a joining member learns the configuration from the log (M12)", () => {
     const group = new Group({ voters: 1 });
     group.elect(1);
     group.change(1, { steps: [{ action: "addLearner", id: m(2) }] });
@@ -291,13 +291,13 @@ describe("a change of membership", () => {
   });
 });
 
-describe("a joint phase", () => {
+describe("joint consensus", () => {
   const swap: ConfChange["steps"] = [
     { action: "addVoter", id: m(4) },
     { action: "remove", id: m(3) },
   ];
 
-  test("M5: the leader leaves by itself once it is applied", () => {
+  test("the leader leaves it automatically once it is applied (M5)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.change(1, { steps: swap });
@@ -308,7 +308,7 @@ describe("a joint phase", () => {
     expect(group.oracle.counts).toMatchObject({ jointEntered: 1, jointLeft: 1 });
   });
 
-  test("M5: a new leader leaves what another entered", () => {
+  test("a new leader leaves a joint configuration that another entered (M5)", () => {
     const group = new Group({ voters: 3, manual: true });
     group.elect(1);
     group.settle();
@@ -326,7 +326,7 @@ describe("a joint phase", () => {
     expect(group.leader()!.id).not.toBe(m(1));
   });
 
-  test("M3: commits and elections need both halves", () => {
+  test("commits and elections need both halves (M3)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.blocked.add("1>4");
@@ -344,7 +344,7 @@ describe("a joint phase", () => {
     group.until(() => group.leader()?.raft.conf.votersOutgoing.length === 0, "left in the end");
   });
 
-  test("M4: nothing but the leave is accepted meanwhile", () => {
+  test("accepts no change other than leaving it (M4)", () => {
     const core = leader();
     const enter = { steps: [{ action: "addVoter" as const, id: m(4) }], transition: "joint" as const, context: EMPTY };
     core.raft.proposeConfChange(1, enter);
@@ -362,13 +362,13 @@ describe("a joint phase", () => {
     expect(core.raft.status().lastIndex).toBe(3);
   });
 
-  test("C1: a leader that hears one half only steps down", () => {
+  test("a leader that hears from only one half steps down (C1)", () => {
     const core = leader({ conf: conf([1, 4, 5], { votersOutgoing: [1, 2, 3] }) });
     for (let i = 0; i < 5; i++) core.step(2, beat(1)).step(3, beat(1)).tick(4);
     expect(core.role).toBe("follower");
   });
 
-  test("X1: a voter of the outgoing half may still take over", () => {
+  test("leadership can still be transferred to an outgoing voter (X1)", () => {
     const core = leader({ conf: conf([1, 2, 4], { votersOutgoing: [1, 2, 3] }) });
     expect(core.raft.transferLeader(m(3))).toBe(true);
   });

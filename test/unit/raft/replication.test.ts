@@ -1,4 +1,4 @@
-/** The log's way to the followers and back: appends, hints, windows, commits, proposals (rules A, F, U, W, Q). */
+/** Log replication: appends, rejection hints, flow control, commits and proposals (thesis 3.5; rules A, F, U, W, Q). */
 import { describe, expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { term } from "../../../src/base/ids.ts";
@@ -39,7 +39,7 @@ function appends(said: readonly Outgoing[], to: number): { prev: number; entries
     }));
 }
 
-describe("a follower's answer to an append", () => {
+describe("a follower's response to an append", () => {
   /** Log of terms 1 1 2 2 (indexes 1 to 4), committed up to 1; the leader's term is 4. */
   const CASES: readonly [string, ReturnType<typeof append>, string, readonly number[], number][] = [
     ["A3: the next entries", append(4, [4, 2], [4, 4]), "ok 6", [1, 1, 2, 2, 4, 4], 1],
@@ -96,22 +96,22 @@ describe("a follower's answer to an append", () => {
     ["an entry before the message", append(4, [2, 1], [3])],
     ["an entry in the message", append(4, [1, 1], [1, 3])],
     ["the last committed entry", append(4, [3, 3], [3])],
-  ])("A3: a leader that lacks a committed entry stops the node: %s", (_, message) => {
+  ])("a leader that lacks a committed entry stops the node: %s (A3)", (_, message) => {
     expect(() => new Core({ log: [1, 2, 2, 2], commit: 3 }).step(2, message)).toThrow("A3");
   });
 
-  test("B22, A2: released entries are no conflict", () => {
+  test("compacted entries are not a conflict (B22, A2)", () => {
     const core = new Core({ base: [5, 2], log: [2, 2], commit: 6 }).step(2, append(2, [3, 1], [2, 2, 2]));
     expect(only(core.sync(), "appendResponse")[0]!.message).toMatchObject({ rejected: false, index: 6 });
     expect(core.raft.status().lastIndex).toBe(7);
   });
 
-  test("K2: the base itself is a match point", () => {
+  test("the log's base is a match point (K2)", () => {
     const core = new Core({ base: [5, 2] }).step(2, append(3, [5, 2], [3]));
     expect(only(core.sync(), "appendResponse")[0]!.message).toMatchObject({ rejected: false, index: 6 });
   });
 
-  test("V10: leaves with the write that holds what it says", () => {
+  test("is sent only after the write that persists the entries (V10)", () => {
     const core = new Core().step(2, append(1, [0, 0], [1]));
     expect(only(core.take(), "appendResponse")).toEqual([]);
     const first = core.begin()!;
@@ -120,7 +120,7 @@ describe("a follower's answer to an append", () => {
     expect(core.begin()!.messagesAfter.map(({ message }) => message)).toEqual([ok(1, 2, 1)]);
   });
 
-  test("Q3: one acknowledgement a batch, the highest; a refusal keeps its place", () => {
+  test("a batch sends only its highest acknowledgement, and a rejection keeps its position (Q3)", () => {
     const core = new Core();
     core
       .step(2, append(1, [0, 0], [1]))
@@ -133,7 +133,7 @@ describe("a follower's answer to an append", () => {
     expect(said).toEqual(["ok 3", "no 9", "ok 4"]);
   });
 
-  test("V10: an acknowledgement of entries that the same write cuts away is withdrawn", () => {
+  test("an acknowledgement is withdrawn if the same write truncates its entries (V10)", () => {
     const core = new Core({ log: [1], commit: 1 }).step(2, append(2, [1, 1], [2, 2, 2]));
     core.step(3, append(3, [1, 1], [3]));
     const batch = core.begin()!;
@@ -141,17 +141,17 @@ describe("a follower's answer to an append", () => {
     expect(batch.entries.map(({ term: t }) => t)).toEqual([3]);
   });
 
-  test("A14, B44: a heartbeat commits what the leader knows acknowledged, and what is not there stops the node", () => {
+  test("a heartbeat commits acknowledged entries, and a commit beyond the log stops the node (A14, B44)", () => {
     const core = new Core({ log: [1, 1] }).step(2, heartbeat(2, 2, 7));
     expect(core.raft.status().commit).toBe(2);
-    // Q8: the answer waits for no disk, though the term is not written yet.
+    // The response does not wait for the disk, although the term is not persisted yet (Q8).
     expect(only(core.take(), "heartbeatResponse")).toEqual([{ to: 2, message: beat(2, 7) }]);
     expect(() => core.step(2, heartbeat(2, 3))).toThrow("A14");
   });
 });
 
 describe("a leader's probe", () => {
-  /** Own log of the given terms, its term 9; the follower's log as terms. The rounds it takes to find the match. */
+  /** The probes it takes to find the match. Both logs are given as terms, and the leader's term is 9. */
   function rounds(own: readonly number[], theirs: readonly number[]): { tried: number[]; match: number } {
     const core = new Core({ log: own, commit: 0, term: 8 });
     const follower = new Core({ id: 2, log: theirs, term: 8 });
@@ -164,7 +164,7 @@ describe("a leader's probe", () => {
       for (const { message } of to2) {
         if (message.kind === "append" && message.entries.length > 0) tried.push(message.prevIndex);
         follower.step(1, message);
-        // Whatever its own log says: the search is what is looked at.
+        // Grant the vote regardless of the follower's log, since only the search is under test.
         if (message.kind === "requestPreVote" || message.kind === "requestVote") {
           follower.sync();
           const kind = message.kind === "requestVote" ? "voteResponse" : "preVoteResponse";
@@ -187,13 +187,13 @@ describe("a leader's probe", () => {
     ["A7: the follower skips its own run", [1, 1, 1, 4, 4], [1, 1, 1, 2, 2, 2, 2, 2, 2], [5, 3]],
     ["both skip, one trip for each differing run", [1, 1, 4, 4, 6, 6], [1, 1, 3, 3, 5, 5], [6, 4, 2]],
   ];
-  test.each(CASES)("A7-A9, %s", (_, own, theirs, tried) => {
+  test.each(CASES)("%s (A7-A9)", (_, own, theirs, tried) => {
     const found = rounds(own, theirs);
     expect(found.tried).toEqual(tried);
     expect(found.match).toBe(own.length + 1);
   });
 
-  test("A8: late news is ignored", () => {
+  test("ignores stale rejections (A8)", () => {
     const core = leader();
     acknowledgeAll(core, core.settle());
     core.raft.propose([put(1)]);
@@ -206,7 +206,7 @@ describe("a leader's probe", () => {
     expect(core.peer(2)).toMatchObject({ state: "probe", match: 2, next: 3 });
   });
 
-  test("A10: a refusal while streaming falls back to the match and asks at once", () => {
+  test("a rejection while streaming falls back to the match index and probes at once (A10)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.sync();
@@ -215,7 +215,7 @@ describe("a leader's probe", () => {
     expect(appends(core.take(), 2)).toEqual([{ prev: 1, entries: [2], commit: 1 }]);
   });
 
-  test("V6: no hint takes `next` to the match or below", () => {
+  test("no hint moves `next` to or below the match index (V6)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.sync();
@@ -225,7 +225,7 @@ describe("a leader's probe", () => {
     expect(core.peer(2)).toMatchObject({ match: 1, next: 2 });
   });
 
-  test("G6: a member that refuses what it acknowledged is asked once a heartbeat, not for ever", () => {
+  test("a member that rejects acknowledged entries is probed once per heartbeat, not in a loop (G6)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.sync();
@@ -244,7 +244,7 @@ describe("a leader's probe", () => {
 });
 
 describe("streaming", () => {
-  test("S2, F5: everything proposed since the last take goes out in one append, and once", () => {
+  test("sends all proposals since the last take once, in one append (S2, F5)", () => {
     const core = leader();
     core.raft.propose([put(1), put(2)]);
     core.raft.propose([put(3)]);
@@ -254,14 +254,14 @@ describe("streaming", () => {
     expect(appends(core.take(), 2)).toEqual([{ prev: 4, entries: [5], commit: 1 }]);
   });
 
-  test("F5: messages are cut at their limit, and one entry always fits", () => {
+  test("splits messages at their size limit, and one entry always fits (F5)", () => {
     const size = entryBytes(entry(1, 1, "aaa"));
     const core = leader({ config: { maxMessageBytes: size * 2, inflightBytesMax: 10_000 } });
     core.raft.propose([put(1), put(2), put(3), put(4, 500)]);
     expect(appends(core.take(), 2).map(({ entries }) => entries)).toEqual([[2, 3], [4], [5]]);
   });
 
-  test("F1: the window in messages", () => {
+  test("limits the messages in flight (F1)", () => {
     const core = leader({ config: { inflightCountMax: 2 } });
     for (let i = 1; i <= 4; i++) {
       core.raft.propose([put(i)]);
@@ -272,7 +272,7 @@ describe("streaming", () => {
     expect(appends(core.take(), 2)).toEqual([{ prev: 3, entries: [4, 5], commit: 1 }]);
   });
 
-  test("F1: the window in bytes", () => {
+  test("limits the bytes in flight (F1)", () => {
     const core = leader({ config: { maxMessageBytes: 200, inflightBytesMax: 200 } });
     core.raft.propose([put(1, 150), put(2, 150), put(3, 10)]);
     expect(appends(core.take(), 2).map(({ entries }) => entries)).toEqual([[2], [3]]);
@@ -280,7 +280,7 @@ describe("streaming", () => {
     expect(appends(core.take(), 2)).toMatchObject([{ prev: 3, entries: [4] }]);
   });
 
-  test("B40, F2: a full window whose messages were all lost drains with a heartbeat's answer", () => {
+  test("a heartbeat response drains a full window whose messages were all lost (B40, F2)", () => {
     const core = leader({ config: { inflightCountMax: 2 } });
     for (let i = 1; i <= 4; i++) {
       core.raft.propose([put(i)]);
@@ -292,7 +292,7 @@ describe("streaming", () => {
     expect(appends(core.take(), 2)).toEqual([{ prev: 1, entries: [2, 3, 4, 5], commit: 1 }]);
   });
 
-  test("B40, F3: a member that has everything gets from probing back to streaming while all is idle", () => {
+  test("a caught-up member returns from probing to streaming while idle (B40, F3)", () => {
     const core = leader();
     core.raft.unreachable(m(2));
     expect(core.peer(2).state).toBe("probe");
@@ -303,7 +303,7 @@ describe("streaming", () => {
     expect(core.peer(2).state).toBe("replicate");
   });
 
-  test("B40: what was lost at the end is found though nothing new is proposed", () => {
+  test("resends lost trailing entries without a new proposal (B40)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.propose(1, "lost");
@@ -311,7 +311,7 @@ describe("streaming", () => {
     group.until(() => group.node(3).raft.status().commit === group.node(1).raft.status().lastIndex, "3 has it");
   });
 
-  test("a probe is sent once until there is an answer", () => {
+  test("sends only one probe until there is a response", () => {
     const core = leader();
     core.raft.unreachable(m(2));
     core.step(2, beat(1));
@@ -321,7 +321,7 @@ describe("streaming", () => {
     expect(appends(core.take(), 2)).toEqual([]);
   });
 
-  test("F4: unreachable touches neither the match nor a snapshot, and is nothing to a follower", () => {
+  test("unreachable affects neither the match index nor a snapshot, and a follower ignores it (F4)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.sync();
@@ -331,7 +331,7 @@ describe("streaming", () => {
     new Core().raft.unreachable(m(2));
   });
 
-  test("B24, A12: answers of an earlier session move nothing", () => {
+  test("ignores responses from an earlier session (B24, A12)", () => {
     const core = leader();
     const old = core.session(2);
     core.step(2, ok(1, 1, old - 100)).step(2, ok(1, 1, old + 100));
@@ -347,14 +347,14 @@ describe("streaming", () => {
     expect(core.peer(2).match).toBe(2);
   });
 
-  test("nobody has what was never sent", () => {
+  test("ignores an acknowledgement of entries that were never sent", () => {
     const core = leader().step(2, ok(1, 99, 1));
     expect(core.peer(2).match).toBe(1);
   });
 });
 
 describe("commit", () => {
-  test("A13: by a majority, for an entry of this term", () => {
+  test("needs a quorum, for an entry of the current term (A13)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4, 5]) });
     core.raft.propose([put(1)]);
     core.settle();
@@ -364,7 +364,7 @@ describe("commit", () => {
     expect(core.raft.status().commit).toBe(2);
   });
 
-  test("A13: entries of older terms only with one of this term on top (Raft paper section 5.4.2)", () => {
+  test("covers older terms only through an entry of the current term (Raft paper 5.4.2; A13)", () => {
     const core = new Core({ log: [1, 2], term: 3 });
     core.raft.campaign();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
@@ -378,7 +378,7 @@ describe("commit", () => {
     expect(core.raft.status().commit).toBe(3);
   });
 
-  test("A15, B09: the leader's own copy counts when it is durable, not before", () => {
+  test("counts the leader's own copy only once it is durable (A15, B09)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.take();
@@ -389,7 +389,7 @@ describe("commit", () => {
     expect(core.raft.status().commit).toBe(2);
   });
 
-  test("Q1, W10: committed by the others, it is applied once the own write is done", () => {
+  test("an entry committed by the others is applied once the leader's own write is done (Q1, W10)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.take();
@@ -402,7 +402,7 @@ describe("commit", () => {
     expect(core.committed.map(({ index }) => index)).toEqual([2]);
   });
 
-  test("A16: a commit is told once, with entries if there are any", () => {
+  test("a new commit index is sent once, piggybacked on entries if there are any (A16)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.settle();
@@ -414,7 +414,7 @@ describe("commit", () => {
     expect(appends(core.take(), 2)).toEqual([{ prev: 2, entries: [3], commit: 2 }]);
   });
 
-  test("A14: a heartbeat tells each what it is known to have", () => {
+  test("a heartbeat's commit index is capped at the follower's match index (A14)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.settle();
@@ -436,7 +436,7 @@ describe("applying", () => {
     return indexes;
   };
 
-  test("B19, Q4: a small limit hands out piece by piece and skips nothing, after a restart too", () => {
+  test("a small limit hands out entries in parts and skips none, also after a restart (B19, Q4)", () => {
     const options: CoreOptions = {
       conf: conf([1, 2]),
       log: [1, 1, 1, 1],
@@ -453,14 +453,14 @@ describe("applying", () => {
     expect(handed(core)).toEqual([]);
   });
 
-  test("Q4: an entry beyond the limit goes alone", () => {
+  test("an entry above the limit is handed out alone (Q4)", () => {
     const core = new Core({ log: [1, 1], commit: 2, config: { applyBytesMax: 1 } });
     expect(handed(core)).toEqual([1]);
     core.raft.applied(at(1));
     expect(handed(core)).toEqual([2]);
   });
 
-  test("V2: more than was handed out cannot have been applied", () => {
+  test("cannot apply more than was handed out (V2)", () => {
     const core = new Core({ log: [1, 1], commit: 1 });
     core.take();
     expect(() => core.raft.applied(at(2))).toThrow("V2");
@@ -468,7 +468,7 @@ describe("applying", () => {
 });
 
 describe("proposals", () => {
-  test("U6: each comes back once, placed or dropped", () => {
+  test("each is reported once, as appended or dropped (U6)", () => {
     const core = leader();
     core.raft.propose([put(1), put(2)]);
     new Core().raft.propose([put(3)]);
@@ -483,7 +483,7 @@ describe("proposals", () => {
     expect(lonely.dropped).toEqual([{ ref: 3, reason: "noLeader" }]);
   });
 
-  test("U1: above the bound they are refused by name, one oversized is not, an empty one never", () => {
+  test("are rejected above the limit, except for a single oversized one and empty ones (U1)", () => {
     const core = leader({ config: { uncommittedBytesMax: 100 } });
     core.raft.propose([put(1, 500), put(2, 1), { ref: 3, data: EMPTY }]);
     core.take();
@@ -491,7 +491,7 @@ describe("proposals", () => {
     expect(core.dropped).toEqual([{ ref: 2, reason: "busy" }]);
   });
 
-  test("U2, B41: what was applied no longer counts, down to nothing", () => {
+  test("applied entries stop counting towards the limit, down to zero (U2, B41)", () => {
     const core = leader({ config: { uncommittedBytesMax: 100 } });
     for (let i = 1; i <= 50; i++) {
       core.raft.propose([put(i, 60), put(100 + i, 40)]);
@@ -501,7 +501,7 @@ describe("proposals", () => {
     expect(core.dropped).toEqual([]);
   });
 
-  test("U2, B41: neither a lost leadership nor entries from before an election leak", () => {
+  test("neither lost leadership nor entries from before an election leak quota (U2, B41)", () => {
     const core = leader({ config: { uncommittedBytesMax: 100 } });
     core.raft.propose([put(1, 90)]);
     core.settle();
@@ -511,7 +511,7 @@ describe("proposals", () => {
     expect(again.raft.status()).toMatchObject({ uncommittedBytes: 0, applied: 4 });
   });
 
-  test("B42: stepping down decides nothing about what was placed", () => {
+  test("stepping down leaves the outcome of appended proposals open (B42)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.settle();
@@ -520,7 +520,7 @@ describe("proposals", () => {
     expect([core.placed.length, core.dropped]).toEqual([1, []]);
   });
 
-  test("a follower sends them on in messages of limited size, and each answer comes back", () => {
+  test("a follower forwards them in messages of limited size, and reports each response", () => {
     const core = new Core({ term: 1, config: { maxMessageBytes: 100, inflightBytesMax: 100 } }).step(2, heartbeat(1));
     core.raft.propose([put(1, 60), put(2, 60), put(3, 10)]);
     const sent = only(core.take(), "forwardPropose");
@@ -537,7 +537,7 @@ describe("proposals", () => {
     ]);
   });
 
-  test("U3, U5: the leader takes them or says why not; who does not lead sends nothing further", () => {
+  test("the leader accepts forwarded ones or gives a reason; a non-leader does not forward them again (U3, U5)", () => {
     const core = leader({ config: { uncommittedBytesMax: 10 } });
     const proposals = [1, 2].map((ref) => ({ ref, kind: "normal" as const, data: encodeUtf8("123456789") }));
     core.step(2, { kind: "forwardPropose", proposals });
@@ -556,7 +556,7 @@ describe("proposals", () => {
 });
 
 describe("a write to disk", () => {
-  test("W1-W3: term, vote, cut and entries are one batch", () => {
+  test("has term, vote, truncation and entries in one batch (W1-W3)", () => {
     const core = new Core({ log: [1, 1, 1], commit: 1 }).step(2, append(3, [1, 1], [3, 3], { commit: at(2) }));
     const batch = core.begin()!;
     expect(batch).toMatchObject({ seq: 1, hardState: { term: 3, votedFor: undefined, commit: 2 }, truncateFrom: 2 });
@@ -566,14 +566,14 @@ describe("a write to disk", () => {
     ]);
   });
 
-  test("W8: a commit alone is not worth one, and rides in the next", () => {
+  test("is not started for a commit index alone, which goes with the next write (W8)", () => {
     const core = new Core({ log: [1, 1], term: 1 }).step(2, heartbeat(1, 2));
     expect(core.begin()).toBeUndefined();
     core.step(2, append(1, [2, 1], [1]));
     expect(core.begin()!.hardState.commit).toBe(2);
   });
 
-  test("B17, W5: entries restored after two changes of leader are durable when their own write is", () => {
+  test("entries restored after two leader changes are durable only with their own write (B17, W5)", () => {
     const core = new Core({ log: [1], commit: 1 });
     core.step(2, append(2, [1, 1], [2])).take();
     core.begin();
@@ -589,7 +589,7 @@ describe("a write to disk", () => {
     expect(core.raft.status().persistedIndex).toBe(2);
   });
 
-  test("J3: what was handed out never changes afterwards", () => {
+  test("a returned Ready never changes afterwards (J3)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     const first = core.raft.takeReady()!;
@@ -603,7 +603,7 @@ describe("a write to disk", () => {
     expect({ ...first, messages: first.messages.length }).toEqual(kept);
   });
 
-  test("S3: nothing new, nothing to take", () => {
+  test("there is nothing to take if nothing is new (S3)", () => {
     const core = leader();
     acknowledgeAll(core, core.settle());
     expect([core.raft.takeReady(), core.raft.takePersist()]).toEqual([undefined, undefined]);
@@ -611,7 +611,7 @@ describe("a write to disk", () => {
   });
 });
 
-test("held appends leave with the next take that holds nothing: one for all that was proposed, heartbeats meanwhile", () => {
+test("held appends are sent as one with the next take that holds nothing, and heartbeats continue meanwhile", () => {
   const core = leader();
   acknowledgeAll(core, core.settle());
   core.take();
@@ -640,7 +640,7 @@ describe("a held commit update", () => {
     return { core, last, held: (hold) => appends(core.raft.takeReady(hold)?.messages ?? [], 2) };
   }
 
-  test("leaves with the next entries", () => {
+  test("is sent with the next entries", () => {
     const { core, last, held } = withUpdate();
     expect(held("updates")).toEqual([]);
     expect(core.raft.holdsAppends).toBe(true);
@@ -649,7 +649,7 @@ describe("a held commit update", () => {
     expect(core.raft.holdsAppends).toBe(false);
   });
 
-  test("leaves alone with the next take that holds nothing, and once", () => {
+  test("is sent alone, once, with the next take that holds nothing", () => {
     const { core, last, held } = withUpdate();
     expect(held("updates")).toEqual([]);
     expect(held("nothing")).toEqual([{ prev: last, entries: [], commit: last }]);
@@ -657,7 +657,7 @@ describe("a held commit update", () => {
     expect(held("nothing")).toEqual([]);
   });
 
-  test("does not wait where the member itself has proposed the entry", () => {
+  test("is not held for the member that proposed the entry", () => {
     const core = leader();
     acknowledgeAll(core, core.settle());
     core.step(2, { kind: "forwardPropose", proposals: [{ kind: "normal", ...put(1) }] });
@@ -669,7 +669,7 @@ describe("a held commit update", () => {
     expect(core.raft.holdsAppends).toBe(true);
   });
 
-  test("F2: does not hold back the append that a heartbeat's answer asks for", () => {
+  test("does not delay the append that a heartbeat response triggers (F2)", () => {
     const { core, last, held } = withUpdate();
     core.raft.propose([put(2)]);
     held("nothing");

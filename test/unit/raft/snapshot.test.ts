@@ -1,4 +1,4 @@
-/** Snapshots and the release of the log (rules N, K). */
+/** Snapshots and log compaction (thesis 5.1; rules N, K). */
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import {
@@ -18,8 +18,8 @@ import {
 } from "./core.ts";
 import { Group } from "./group.ts";
 
-describe("a follower that is sent a snapshot", () => {
-  test("N9: makes it the base of its log, in one write, and answers after it", () => {
+describe("a follower that receives a snapshot", () => {
+  test("makes it the base of its log in one write, and responds afterwards (N9)", () => {
     const core = new Core({ log: [1, 1, 1] }).step(2, install(3, [9, 2], conf([1, 2]), 7));
     expect(core.take()).toEqual([]);
     expect(core.raft.installing).toEqual({ index: 9, term: 2, conf: conf([1, 2]) });
@@ -42,13 +42,13 @@ describe("a follower that is sent a snapshot", () => {
     expect(core.raft.installing).toBeUndefined();
   });
 
-  test("N9: keeps its term and its vote", () => {
+  test("keeps its term and its vote (N9)", () => {
     const core = new Core({ term: 3, votedFor: 3 }).step(2, install(3, [9, 2]));
     core.sync();
     expect(core.raft.status()).toMatchObject({ term: 3, votedFor: m(3) });
   });
 
-  test("B21, N10: nothing of a divergent log stays above it", () => {
+  test("discards a divergent log above it (B21, N10)", () => {
     const core = new Core({ log: [1, 1, 1, 1, 1, 1], commit: 1 }).step(2, install(5, [4, 4]));
     core.sync();
     expect(core.raft.status().lastIndex).toBe(4);
@@ -56,22 +56,22 @@ describe("a follower that is sent a snapshot", () => {
     expect(only(core.sync(), "appendResponse")[0]!.message).toMatchObject({ rejected: false, index: 5 });
   });
 
-  test("N6: one at or below the commit is answered with the commit", () => {
+  test("responds with its commit index if the snapshot is at or below it (N6)", () => {
     const core = new Core({ log: [1, 1, 1], commit: 3, term: 1 }).step(2, install(1, [2, 1]));
     expect(core.sync()).toEqual([{ to: m(2), message: ok(1, 3, 1) }]);
   });
 
-  test("N7: one whose last entry it has only moves the commit", () => {
+  test("only advances its commit index if it has the snapshot's last entry (N7)", () => {
     const core = new Core({ log: [1, 1, 1], commit: 1, term: 1 }).step(2, install(1, [2, 1]));
     expect(core.sync()).toEqual([{ to: m(2), message: ok(1, 2, 1) }]);
     expect(core.raft.status()).toMatchObject({ commit: 2, lastIndex: 3, base: { index: 0 } });
   });
 
-  test("N11: one of another term than what is committed stops the node", () => {
+  test("stops if the snapshot's term conflicts with a committed entry (N11)", () => {
     expect(() => new Core({ log: [1, 1], commit: 2 }).step(2, install(3, [2, 2]))).toThrow("N11");
   });
 
-  test("N8, B27: one without it is ignored; the outgoing half and those demoted belong", () => {
+  test("ignores it unless it is a member there, including as outgoing or demoted voter (N8, B27)", () => {
     const outside = new Core({ id: 5 }).step(2, install(1, [9, 1]));
     expect(outside.raft.installing).toBeUndefined();
     for (const of of [
@@ -84,7 +84,7 @@ describe("a follower that is sent a snapshot", () => {
     }
   });
 
-  test("N12, W6: what is appended meanwhile queues behind it", () => {
+  test("queues concurrent appends behind it (N12, W6)", () => {
     const core = new Core().step(2, install(1, [9, 1]));
     core.begin();
     core.step(2, append(1, [9, 1], [1], { commit: at(10) }));
@@ -98,7 +98,7 @@ describe("a follower that is sent a snapshot", () => {
     expect(core.committed.map(({ index }) => index)).toEqual([10]);
   });
 
-  test("N12, B33: a newer one takes its place; the first one's completion does not clear it", () => {
+  test("replaces it with a newer one, which the first one's completion does not clear (N12, B33)", () => {
     const core = new Core().step(2, install(1, [9, 1]));
     core.begin();
     core.step(2, install(1, [5, 1])).step(2, install(1, [20, 1]));
@@ -113,7 +113,7 @@ describe("a follower that is sent a snapshot", () => {
     expect(core.raft.status()).toMatchObject({ applied: 20, persistedIndex: 20 });
   });
 
-  test("what the state machine says of entries from before the install is ignored", () => {
+  test("ignores applied indexes from before the install", () => {
     const core = new Core({ log: [1, 1], commit: 2 });
     core.take();
     core.step(2, install(2, [9, 2]));
@@ -124,13 +124,13 @@ describe("a follower that is sent a snapshot", () => {
     expect(core.raft.applyConfChange(at(2), undefined)).toEqual(conf([1, 2, 3]));
   });
 
-  test("V10: acknowledgements of entries that it throws away are withdrawn", () => {
+  test("withdraws acknowledgements of the entries it discards (V10)", () => {
     const core = new Core().step(2, append(1, [0, 0], [1, 1])).step(3, install(4, [9, 3]));
     expect(core.begin()!.messagesAfter.map(({ message }) => message)).toEqual([ok(4, 9, 1)]);
   });
 });
 
-describe("a leader whose log no longer reaches back", () => {
+describe("a leader that has compacted entries a follower needs", () => {
   function released(): Core {
     const core = leader();
     core.raft.propose([1, 2, 3].map((ref) => ({ ref, data: EMPTY })));
@@ -145,7 +145,7 @@ describe("a leader whose log no longer reaches back", () => {
   const streams = (core: Core) => core.readys.flatMap(({ sendSnapshots }) => [...sendSnapshots]);
   const aborts = (core: Core) => core.readys.flatMap(({ abortSnapshots }) => [...abortSnapshots]);
 
-  test("N3: asks the host to stream, sends heartbeats and nothing else", () => {
+  test("has the host stream a snapshot, and sends only heartbeats (N3)", () => {
     const core = released();
     expect(streams(core).map(({ to }) => to)).toEqual([m(3)]);
     core.raft.propose([{ ref: 9, data: EMPTY }]);
@@ -155,7 +155,7 @@ describe("a leader whose log no longer reaches back", () => {
     expect(only(said, "heartbeat").map(({ to }) => to)).toEqual([2, 3]);
   });
 
-  test("A11: an acknowledgement that connects to the log ends it, whatever the stream says (N5)", () => {
+  test("leaves the snapshot state on an acknowledgement within its log, whatever the stream reports (A11, N5)", () => {
     const core = released();
     const { session } = streams(core)[0]!;
     core.step(3, ok(1, 4, session)).take();
@@ -165,7 +165,7 @@ describe("a leader whose log no longer reaches back", () => {
     expect(core.peer(3).state).toBe("replicate");
   });
 
-  test("sent: probed from the base, after an answer", () => {
+  test("probes from its base once the snapshot is sent and the follower responds", () => {
     const core = released();
     const { session } = streams(core)[0]!;
     core.raft.snapshotSent(m(3), session, "ok");
@@ -175,10 +175,10 @@ describe("a leader whose log no longer reaches back", () => {
     expect(core.peer(3)).toMatchObject({ state: "replicate", match: 4 });
   });
 
-  test("failed: waits for a sign of life, then streams again with a new session", () => {
+  test("retries a failed stream with a new session once the follower responds", () => {
     const core = released();
     const { session } = streams(core)[0]!;
-    core.raft.snapshotSent(m(3), session + 1, "ok"); // of another attempt
+    core.raft.snapshotSent(m(3), session + 1, "ok"); // The session of another attempt.
     expect(core.peer(3).state).toBe("snapshot");
     core.raft.snapshotSent(m(3), session, "failed");
     core.take();
@@ -188,13 +188,13 @@ describe("a leader whose log no longer reaches back", () => {
     expect(streams(core)[1]!.session).toBeGreaterThan(session);
   });
 
-  test("N5: stepping down aborts it", () => {
+  test("aborts the stream when it steps down (N5)", () => {
     const core = released();
     core.step(2, heartbeat(2)).take();
     expect(aborts(core)).toEqual(streams(core));
   });
 
-  test("N5: so does the removal of the member", () => {
+  test("aborts the stream when the member is removed (N5)", () => {
     const core = released();
     const change = { steps: [{ action: "remove" as const, id: m(3) }], transition: "auto" as const, context: EMPTY };
     core.raft.proposeConfChange(1, change);
@@ -205,7 +205,7 @@ describe("a leader whose log no longer reaches back", () => {
     expect(aborts(core)).toEqual(streams(core));
   });
 
-  test("F7: only to a member that was heard of since the last check of the quorum", () => {
+  test("streams only to a member that was active since the last quorum check (F7)", () => {
     const core = released();
     core.raft.snapshotSent(m(3), streams(core)[0]!.session, "failed");
     core.tick(9).step(2, beat(1)).step(3, beat(1)).tick().take();
@@ -214,7 +214,7 @@ describe("a leader whose log no longer reaches back", () => {
     expect(streams(core).length).toBe(2);
   });
 
-  test("B39, K4: a released log and an unknown follower need no proposal to find out", () => {
+  test("finds that a new follower needs a snapshot without any proposal (B39, K4)", () => {
     const group = new Group({ voters: 1 });
     group.elect(1);
     for (let i = 0; i < 5; i++) group.propose(1);
@@ -231,8 +231,8 @@ describe("a leader whose log no longer reaches back", () => {
   });
 });
 
-describe("release", () => {
-  test("K1: never beyond what is applied", () => {
+describe("log compaction", () => {
+  test("never goes beyond the applied index (K1)", () => {
     const core = new Core({ log: [1, 1], commit: 1, applied: 1 });
     expect(() => core.raft.compact(at(2))).toThrow("K1");
     core.raft.compact(at(1));
@@ -246,7 +246,7 @@ describe("release", () => {
     expect(core.raft.status().base.index).toBe(9);
   });
 
-  test("N4: a follower just behind the release is served from the trailing entries", () => {
+  test("a slightly lagging follower is served from the trailing entries (N4)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.isolate(3);

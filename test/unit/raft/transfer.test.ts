@@ -1,4 +1,4 @@
-/** Handing leadership over (rules X). */
+/** Leadership transfer (thesis 3.10; rules X). */
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { term } from "../../../src/base/ids.ts";
@@ -15,13 +15,13 @@ const timeoutNow = (at_: number, last: readonly [number, number]): Message => ({
 });
 
 describe("transferLeader", () => {
-  test("X2: a target that has everything is told at once", () => {
+  test("sends TimeoutNow at once to a caught-up target (X2)", () => {
     const core = leader();
     expect(core.raft.transferLeader(m(2))).toBe(true);
     expect(only(core.take(), "timeoutNow")).toEqual([{ to: 2, message: timeoutNow(1, [1, 1]) }]);
   });
 
-  test("X2: one that lags is told when it has caught up", () => {
+  test("sends TimeoutNow to a lagging target once it has caught up (X2)", () => {
     const core = leader();
     core.raft.propose([put(1)]);
     core.sync();
@@ -31,14 +31,14 @@ describe("transferLeader", () => {
     expect(only(core.take(), "timeoutNow")).toEqual([{ to: 2, message: timeoutNow(1, [2, 1]) }]);
   });
 
-  test("X1: only to a voter other than itself, only by the leader", () => {
+  test("works only at the leader, and only to another voter (X1)", () => {
     const core = leader({ conf: conf([1, 2, 3], { learners: [4] }) });
     expect([m(4), m(9), m(1)].map((id) => core.raft.transferLeader(id))).toEqual([false, false, false]);
     expect(core.raft.status().leadTransferee).toBeUndefined();
     expect(new Core().raft.transferLeader(m(2))).toBe(false);
   });
 
-  test("X2, U3: proposals and reads are refused meanwhile, B34: so none is lost with the old leader", () => {
+  test("rejects proposals and reads meanwhile, so none is lost with the old leader (X2, U3, B34)", () => {
     const core = leader();
     core.raft.transferLeader(m(2));
     core.raft.propose([put(1)]);
@@ -53,7 +53,7 @@ describe("transferLeader", () => {
     expect(core.raft.status().lastIndex).toBe(1);
   });
 
-  test("X3, B34: after an election timeout proposals resume; asking again does not extend it (X1)", () => {
+  test("resumes proposals after an election timeout, which a second request does not extend (X3, B34, X1)", () => {
     const core = leader();
     core.raft.transferLeader(m(2));
     core.step(3, beat(1)).tick(5);
@@ -65,7 +65,7 @@ describe("transferLeader", () => {
     expect(core.placed.length).toBe(1);
   });
 
-  test("X1: another target takes the first one's place, with a deadline of its own", () => {
+  test("a new target replaces the first, with its own deadline (X1)", () => {
     const core = leader();
     core.raft.transferLeader(m(2));
     core.step(3, beat(1)).tick(9);
@@ -74,21 +74,21 @@ describe("transferLeader", () => {
     expect(core.raft.status().leadTransferee).toBe(m(3));
   });
 
-  test("X3: naming itself ends it", () => {
+  test("is cancelled by naming the leader itself (X3)", () => {
     const core = leader();
     core.raft.transferLeader(m(2));
     expect(core.raft.transferLeader(m(1))).toBe(true);
     expect(core.raft.status().leadTransferee).toBeUndefined();
   });
 
-  test("X3: a leader that steps down has none pending when it leads again", () => {
+  test("is cleared when the leader steps down (X3)", () => {
     const core = leader();
     core.raft.transferLeader(m(2));
     core.step(2, heartbeat(2));
     expect(core.raft.status().leadTransferee).toBeUndefined();
   });
 
-  test("X3, B34: a target that lost its vote ends it", () => {
+  test("is cancelled if the target is no longer a voter (X3, B34)", () => {
     const group = new Group({ voters: 3, manual: true });
     group.elect(1);
     group.settle();
@@ -100,7 +100,7 @@ describe("transferLeader", () => {
     expect([role, leadTransferee, now.voters]).toEqual(["leader", undefined, [m(1), m(2)]]);
   });
 
-  test("X6: the leave of a joint phase waits for the transfer to end, and is made up for", () => {
+  test("postpones leaving a joint configuration until the transfer ends (X6)", () => {
     const core = leader();
     const change = { steps: [{ action: "addVoter" as const, id: m(4) }], transition: "joint" as const, context: EMPTY };
     core.raft.proposeConfChange(1, change);
@@ -120,13 +120,13 @@ describe("the target", () => {
   const follower = (log: readonly number[], of = conf([1, 2, 3])): Core =>
     new Core({ log, conf: of, term: 1 }).step(2, heartbeat(1));
 
-  test("X5, P4: campaigns at once, without a pre-vote, and may disturb (E11)", () => {
+  test("campaigns at once without a pre-vote, and may disrupt a healthy leader (X5, P4, E11)", () => {
     const core = follower([1, 1]).step(2, timeoutNow(1, [2, 1]));
     expect(core.role).toBe("candidate");
     expect(only(core.sync(), "requestVote").map(({ message }) => message.transfer)).toEqual([true, true]);
   });
 
-  test("X6: the privilege lives for one campaign", () => {
+  test("has this privilege for only one campaign (X6)", () => {
     const core = follower([1, 1]).step(2, timeoutNow(1, [2, 1]));
     core.sync();
     core.tick(10);
@@ -139,20 +139,20 @@ describe("the target", () => {
     ["hears it from somebody it does not follow", follower([1, 1]), 3],
     ["is a learner", follower([1, 1], conf([2, 3], { learners: [1] })), 2],
     ["was removed", follower([1, 1], conf([2, 3])), 2],
-  ])("X5, B34: does nothing if it %s", (_, core, from) => {
+  ])("does nothing if it %s (X5, B34)", (_, core, from) => {
     core.take();
     core.step(from, timeoutNow(1, [2, 1]));
     expect([core.role, core.term, core.take()]).toEqual(["follower", 1, []]);
   });
 
-  test("X5: and neither while it campaigns itself", () => {
+  test("does nothing while it is already campaigning (X5)", () => {
     const core = follower([1, 1]).tick(10);
     core.take();
     core.step(2, timeoutNow(1, [2, 1]));
     expect(core.role).toBe("preCandidate");
   });
 
-  test("X2, B06: leads within the round, against loyal followers, and the old leader's reads end", () => {
+  test("wins in one round although followers have a leader, and the old leader's reads fail (X2, B06)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.propose(1);
@@ -166,7 +166,7 @@ describe("the target", () => {
     expect(group.oracle.counts.transfers).toBe(1);
   });
 
-  test("B06: a TimeoutNow that comes after the deadline still elects, and stale reads are refused by rounds", () => {
+  test("still wins on a TimeoutNow after the deadline, and read rounds reject stale reads (B06)", () => {
     const group = new Group({ voters: 3 });
     group.elect(1);
     group.blocked.add("1>2");
@@ -192,7 +192,7 @@ describe("the target", () => {
   });
 });
 
-test("append of the old leader's term after a transfer is told so", () => {
+test("an append from the old leader's term is rejected with the new term", () => {
   const core = new Core({ log: [1], term: 2 }).step(2, append(1, [1, 1], [1]));
   expect(only(core.sync(), "appendResponse")[0]!.message).toMatchObject({ term: 2, rejected: true });
 });

@@ -1,4 +1,4 @@
-/** Who gets a vote: the whole decision as one table (E5, P2, E11). */
+/** The whole vote decision as one table (E5, P2, E11). */
 import { describe, expect, test } from "vitest";
 import { term } from "../../../src/base/ids.ts";
 import { type Candidacy, decideVote, type Voter } from "../../../src/raft/vote.ts";

@@ -1,4 +1,4 @@
-/** What is durable, whatever completes in between (W4-W6). */
+/** Tracks which state is durable while several writes are in flight (W4-W6). */
 import { describe, expect, test } from "vitest";
 import { term } from "../../../src/base/ids.ts";
 import { Writes } from "../../../src/raft/inflight-writes.ts";
@@ -9,7 +9,7 @@ function writes(last = 0): Writes {
 }
 
 describe("Writes", () => {
-  test("W4: one completion covers every earlier write", () => {
+  test("one completion covers every earlier write (W4)", () => {
     const some = writes(2);
     some.add(term(1), undefined, undefined, 4);
     const second = some.add(term(2), m(1), undefined, 5);
@@ -19,11 +19,11 @@ describe("Writes", () => {
     expect(some.voteDurable(term(2), m(1))).toBe(true);
   });
 
-  test("V13: a completion of what was never handed out stops the node", () => {
+  test("a completion of a write that was never handed out stops the node (V13)", () => {
     expect(() => writes().persisted(1)).toThrow("V13");
   });
 
-  test("a completion told twice changes nothing", () => {
+  test("a duplicate completion changes nothing", () => {
     const some = writes();
     const seq = some.add(term(1), undefined, undefined, 3);
     some.persisted(seq);
@@ -31,12 +31,12 @@ describe("Writes", () => {
     expect(some.durableIndex).toBe(3);
   });
 
-  test("W5, B17: an old completion does not vouch for what took the place of its entries", () => {
+  test("an old completion does not cover entries that replaced its own (W5, B17)", () => {
     const some = writes(1);
     const first = some.add(term(1), undefined, undefined, 5);
-    some.truncateAfter(2); // a new leader's entries go in at 3
+    some.truncateAfter(2); // A new leader's entries start at index 3.
     const second = some.add(term(2), undefined, undefined, 4);
-    some.truncateAfter(2); // and another's, the same as the first
+    some.truncateAfter(2); // Then another leader's entries, which equal the first ones.
     some.persisted(first);
     expect(some.durableIndex).toBe(2);
     some.persisted(second);
@@ -45,13 +45,13 @@ describe("Writes", () => {
     expect(some.durableIndex).toBe(5);
   });
 
-  test("W5: a cut that no write has taken yet lowers what is durable at once", () => {
+  test("a truncation lowers the durable index at once, before it is written (W5)", () => {
     const some = writes(7);
     some.truncateAfter(4);
     expect(some.durableIndex).toBe(4);
   });
 
-  test("E6: a vote counts only once it is on disk, for that term and that member", () => {
+  test("a vote counts only once it is on disk, for that term and that member (E6)", () => {
     const some = writes();
     const seq = some.add(term(2), m(1), undefined, 0);
     expect(some.voteDurable(term(2), m(1))).toBe(false);
@@ -62,7 +62,7 @@ describe("Writes", () => {
     expect(some.voteDurable(term(3), m(1))).toBe(false);
   });
 
-  test("W6, B33: each completion names the snapshot it installed, the newest if two end together", () => {
+  test("each completion reports the snapshot it installed, the newest if two complete together (W6, B33)", () => {
     const of = (index: number) => ({ index: at(index), term: term(1), conf: conf([1, 2, 3]) });
     const some = writes();
     const first = some.add(term(1), undefined, of(5), 5);

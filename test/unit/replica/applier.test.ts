@@ -9,7 +9,7 @@ import { bytes, envelopeOf, MemoryState, openMachine } from "../../support/state
 
 const KEYS = 5_000;
 
-/** Keys put one by one, then a delete of them all: longer than a turn of the loop. */
+/** Puts keys one by one, then deletes them all. The delete takes more than one event loop iteration. */
 function longDelete(): Entry[] {
   const commands: Command[] = Array.from({ length: KEYS }, (_, i) => ({
     kind: "put",
@@ -40,13 +40,13 @@ function applierOf(onApplied: (index: number) => void, isFull: () => boolean = (
   return { world, state, failures, applier: new Applier(openMachine(state), world.clock, host) };
 }
 
-/** Records above what the machine says: of an entry that is half-way. */
+/** Counts the records above the state machine's revision. They belong to a partly applied entry. */
 const ahead = (state: MemoryState, revision: number): number =>
   [...state.records.keys()].filter((key) => key[0] === "\x01" && bytes(key)[8]! + 256 * bytes(key)[7]! > revision)
     .length;
 
-describe("whoever waits for a boundary goes on at one", () => {
-  test("also where it asked between two entries of one turn, and the next one is long", async () => {
+describe("a callback that waits for an entry boundary runs at one", () => {
+  test("even if registered between two entries of one iteration, and the next entry is long", async () => {
     let asked = false;
     let seen: { readonly applied: number; readonly ahead: number } | undefined;
     const rig = applierOf((index) => {
@@ -63,7 +63,7 @@ describe("whoever waits for a boundary goes on at one", () => {
     expect(seen?.ahead).toBe(0);
   });
 
-  test("also where entries arrive in the turn in which it asked", async () => {
+  test("even if entries arrive in the iteration in which it was registered", async () => {
     const rig = applierOf(() => {});
     const entries = longDelete();
     rig.applier.push(entries.slice(0, KEYS));
@@ -78,7 +78,7 @@ describe("whoever waits for a boundary goes on at one", () => {
   });
 });
 
-test("nothing is applied while too much waits for a flush; boundaries are met all the same", async () => {
+test("applies nothing while too much is unflushed, but still runs boundary callbacks", async () => {
   let full = false;
   let applied = 0;
   const rig = applierOf(
@@ -89,7 +89,7 @@ test("nothing is applied while too much waits for a flush; boundaries are met al
     () => full,
   );
   rig.applier.push(longDelete());
-  // Standing still costs no turns: or else time would not go on here.
+  // A paused applier must not spin, or virtual time would not advance here.
   await rig.world.runFor(1_000);
   expect([applied, rig.applier.backlog]).toEqual([100, KEYS + 1 - 100]);
   await rig.world.settle(new Promise<void>((resolve) => rig.applier.atBoundary(resolve)));
@@ -102,7 +102,7 @@ test("nothing is applied while too much waits for a flush; boundaries are met al
   expect(rig.failures).toEqual([]);
 });
 
-test("a turn is as long for transactions of many operations as for short writes", () => {
+test("an iteration takes as long for large transactions as for small writes", () => {
   let applied = 0;
   const rig = applierOf(() => {
     applied += 1;

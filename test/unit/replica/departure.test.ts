@@ -37,7 +37,7 @@ function run(clock: VirtualClock, ms: number): void {
 
 const GONE = "quorate: member n1 (a1) was removed from the cluster; its directory can be deleted";
 
-test("answers for an election timeout, then ends where nobody needs it", () => {
+test("a removed member serves for an election timeout, then stops if it is not needed", () => {
   const one = removed(conf([other, third]));
   one.runTo(999);
   expect([one.refusal(), one.ended()]).toEqual([undefined, undefined]);
@@ -45,7 +45,7 @@ test("answers for an election timeout, then ends where nobody needs it", () => {
   expect([one.ended(), one.warned]).toEqual([GONE, []]);
 });
 
-test("a member that was off when it was removed answers nobody with its old data", () => {
+test("a member that was down when it was removed serves no stale data", () => {
   const one = removed(conf([self, other, third]), false, "informed");
   expect(one.refusal()).toBe(GONE);
   one.runTo(1_000);
@@ -56,20 +56,20 @@ test.each([
   ["of two", conf([other]), false, "until member b2, the only voter left, knows of it"],
   ["in a joint phase", conf([other, third], [self, other, third]), false, "which needs its vote"],
   ["as the leader", conf([other, third]), true, "until a quorum of the others knows of it"],
-])("%s it stays for as long as it takes, and says so each minute", (_name, start, leads, why) => {
+])("%s it keeps running as long as needed, and warns each minute", (_name, start, leads, why) => {
   const one = removed(start, leads);
   one.runTo(1_000 + 3_600_000);
   expect(one.ended()).toBeUndefined();
   expect(one.warned.length).toBe(61);
   expect(new Set(one.warned).size).toBe(1);
   expect(one.warned[0]).toContain(why);
-  // It may be deleted when it has ended, and not before.
+  // The member may be deleted only after it has stopped.
   expect(one.refusal()).toContain(why);
   expect(one.refusal()).toContain("leave it running");
   expect(one.refusal()).not.toContain("can be deleted");
 });
 
-test("ends once it is told, or once it is not needed any more", () => {
+test("stops once it is informed, or once it is no longer needed", () => {
   const told = removed(conf([other]));
   told.runTo(10_000);
   told.departure.removed("informed");

@@ -1,4 +1,7 @@
-/** The driver between a real core and a real log: what leaves when, and what it does about late, repeated and broken things. */
+/**
+ * The driver with a real Raft core and a real WAL: when messages are sent, and how it handles late, duplicate and
+ * malformed messages and failed writes.
+ */
 import { describe, expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -16,7 +19,7 @@ const append = (count: number, more: Partial<Append> = {}): Append => ({
   ...more,
 });
 
-test("an append is answered only when it is on disk, and what comes meanwhile is one more write", async () => {
+test("acknowledges an append only when it is on disk, and batches later ones into one more write", async () => {
   const member = await Pieces.open(3);
   member.driver.start();
   member.disk.stall(true);
@@ -30,7 +33,7 @@ test("an append is answered only when it is on disk, and what comes meanwhile is
   expect(member.raft.status()).toMatchObject({ lastIndex: 3, persistedIndex: 3, leader: OTHER });
 });
 
-test("an append that comes twice, or late, changes nothing more", async () => {
+test("a duplicate or late append has no further effect", async () => {
   const member = await Pieces.open(3);
   member.driver.start();
   member.hear(append(3));
@@ -43,7 +46,7 @@ test("an append that comes twice, or late, changes nothing more", async () => {
   expect(member.failures).toEqual([]);
 });
 
-test("a message that cannot be read is dropped, and the next one is served", async () => {
+test("drops a malformed message, and handles the next one", async () => {
   const member = await Pieces.open(3);
   member.driver.start();
   member.driver.onMessage(OTHER, Uint8Array.of(250, 1, 2));
@@ -54,7 +57,7 @@ test("a message that cannot be read is dropped, and the next one is served", asy
   expect(member.failures).toEqual([]);
 });
 
-test("a write that fails ends the member: nothing was answered, and everybody who waited for it hears", async () => {
+test("a failed write stops the member, acknowledges nothing, and fails all waiters", async () => {
   const member = await Pieces.open(3);
   member.driver.start();
   await member.world.runFor(50);
@@ -63,14 +66,14 @@ test("a write that fails ends the member: nothing was answered, and everybody wh
   const noted = member.driver.recordSeenMember(memberId(9n));
   await expect(member.world.settle(noted)).rejects.toMatchObject({ code: "STOPPED" });
   expect(member.failures).toEqual([expect.objectContaining({ code: "DISK_FULL" })]);
-  // It stays silent, whatever comes.
+  // It sends nothing more, whatever it receives.
   member.hear(append(2));
   await member.world.runFor(5_000);
   expect(member.answers("appendResponse")).toEqual([]);
   await expect(member.driver.written()).rejects.toBeInstanceOf(StoreError);
 });
 
-test("a proposal whose time is up before there is a leader never reaches the log", async () => {
+test("a proposal that times out before there is a leader never reaches the log", async () => {
   const member = await Pieces.open(1);
   member.driver.start();
   const late = member.put("late", 1, 200);
@@ -95,8 +98,8 @@ test("a write that takes longer than an election timeout is counted once", async
   expect(member.driver.slowWrites).toBe(1);
 });
 
-describe("what arrives while the leader writes", () => {
-  /** The entries that three puts come to, of which the first begins a write. */
+describe("proposals that arrive while the leader writes", () => {
+  /** The log positions of three puts, the first of which starts a write. */
   async function placesOf(member: Pieces): Promise<(readonly [index: number, position: number])[]> {
     await member.lead();
     await member.done("before");
@@ -109,7 +112,7 @@ describe("what arrives while the leader writes", () => {
     return applied.map(({ index, position }) => [index - from, position]);
   }
 
-  test("is one entry", async () => {
+  test("share one entry", async () => {
     expect(await placesOf(await Pieces.open(1))).toEqual([
       [0, 0],
       [1, 0],
@@ -118,7 +121,7 @@ describe("what arrives while the leader writes", () => {
     ]);
   });
 
-  test("takes no more memory than the flush allows, also where a request of a few bytes writes a large value", async () => {
+  test("use no more memory than the flush limit allows, even if a small request writes a large value", async () => {
     const member = await Pieces.open(1);
     await member.lead();
     await member.done("k", FLUSH_BYTES / 2);
@@ -137,8 +140,11 @@ describe("what arrives while the leader writes", () => {
   });
 });
 
-describe("callers that send the next command once they are answered", () => {
-  /** Lets `callers` put `times` each, `thinkMs` after each answer. Returns the entries that it took and the mean wait for an answer. */
+describe("group commit: closed-loop callers", () => {
+  /**
+   * Each of `callers` puts `times` times, and waits `thinkMs` after each response. Returns the number of entries used
+   * and the mean latency.
+   */
   async function closedLoop(
     member: Pieces,
     callers: number,
@@ -149,7 +155,7 @@ describe("callers that send the next command once they are answered", () => {
     const before = (await member.done("before")).index;
     let waited = 0;
     const caller = async (id: number): Promise<void> => {
-      // They begin as two halves: the second comes while the first is written.
+      // They start in two halves: the second arrives while the first is being written.
       await sleep(clock, id % 2);
       for (let i = 0; i < times; i++) {
         const from = clock.now();
@@ -169,7 +175,7 @@ describe("callers that send the next command once they are answered", () => {
     expect(entries).toBeLessThan(1.2 * 20);
   });
 
-  test("wait no longer than one alone if they take their time", async () => {
+  test("wait no longer than a single caller if their think time is long", async () => {
     const member = await Pieces.open(1);
     await member.lead();
     const [, alone] = await closedLoop(member, 1, 500, 7);
@@ -177,7 +183,7 @@ describe("callers that send the next command once they are answered", () => {
     expect(together).toBeLessThan(1.5 * alone);
   });
 
-  test("are not held to the pace of a slower one", async () => {
+  test("are not slowed to the pace of a slower caller", async () => {
     const member = await Pieces.open(1);
     await member.lead();
     const [, alone] = await closedLoop(member, 1, 300, 0);
@@ -187,7 +193,7 @@ describe("callers that send the next command once they are answered", () => {
     expect(beside).toBeLessThan(2 * alone);
   });
 
-  test("do not make those wait who come at a steady rate", async () => {
+  test("do not delay callers that arrive at a steady rate", async () => {
     const member = await Pieces.open(1);
     const { clock } = member.world;
     await member.lead();
@@ -200,12 +206,12 @@ describe("callers that send the next command once they are answered", () => {
       await member.world.runFor(0.5);
     }
     await member.world.settle(Promise.all(puts));
-    // Whoever comes during a write waits for its end, too.
+    // A put that arrives during a write also waits for that write to finish.
     expect(waited / puts.length).toBeLessThan(1.8 * alone);
   });
 });
 
-test("the next write begins before this member applies what is committed", async () => {
+test("starts the next write before it applies committed entries", async () => {
   const member = await Pieces.open(3);
   member.driver.start();
   const empty = (index: number): Entry => ({ ...entry(index, 1), data: EMPTY });
@@ -243,9 +249,9 @@ describe("a commit update", () => {
   const updates = (member: Pieces): readonly Append[] =>
     member.answers("append").filter(({ entries }) => entries.length === 0);
 
-  test("leaves with the entries of the next put, if that comes at once", async () => {
+  test("is piggybacked on the next put, if that follows at once", async () => {
     const member = await leader();
-    // The update on the leader's own first entry has waited in vain.
+    // The update for the leader's own first entry was delayed, but no put followed.
     await put(member);
     for (let i = 0; i < 20; i++) {
       await put(member);
@@ -255,7 +261,7 @@ describe("a commit update", () => {
     expect(updates(member)).toMatchObject([{ commit: member.raft.status().commit }]);
   });
 
-  test("waits ever less often if nothing comes", async () => {
+  test("is delayed less and less often if no put follows", async () => {
     const member = await leader();
     const { world } = member;
     let waits = 0;

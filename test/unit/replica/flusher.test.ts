@@ -1,4 +1,4 @@
-/** When the state is flushed, and how much of the log stays behind it. */
+/** When the state is flushed, and how far the Raft log is compacted afterwards. */
 import { expect, test } from "vitest";
 import { FLUSH_BYTES, FLUSH_MS, OTHER, Pieces, TRAILING } from "./pieces.ts";
 
@@ -9,7 +9,7 @@ async function leader(): Promise<Pieces> {
   return member;
 }
 
-test("changes are flushed after the interval, and once only", async () => {
+test("flushes the state once after the interval", async () => {
   const member = await leader();
   const { index } = await member.done("a");
   expect(member.dir.state.appliedIndex).toBeLessThan(index);
@@ -20,7 +20,7 @@ test("changes are flushed after the interval, and once only", async () => {
   expect(member.flushes).toBe(flushes);
 });
 
-test("many changes do not wait for the interval", async () => {
+test("flushes before the interval if there are many changes", async () => {
   const member = await leader();
   await member.world.runFor(2 * FLUSH_MS);
   const { flushes } = member;
@@ -30,14 +30,14 @@ test("many changes do not wait for the interval", async () => {
   expect(member.world.clock.now() - from).toBeLessThan(FLUSH_MS / 2);
 });
 
-test("a flush that does not keep up stops the applier, and goes on with it", async () => {
+test("a slow flush pauses the applier, and resumes it afterwards", async () => {
   const member = await leader();
   await member.done("a");
   await member.flusher.pause();
   const puts = Array.from({ length: 20 }, (_, i) => member.put(`k${i}`, FLUSH_BYTES));
   await member.world.runFor(1_000);
   expect(member.flusher.isOverfull).toBe(true);
-  // Four flushes' worth stand in memory, and the entry that made it so many.
+  // Memory holds four flushes' worth, plus the entry that reached this limit.
   expect(member.dir.state.unflushedBytes).toBeLessThan(6 * FLUSH_BYTES);
   expect(member.applier.backlog).toBeGreaterThan(5);
   member.flusher.resume(member.dir.state);
@@ -45,7 +45,7 @@ test("a flush that does not keep up stops the applier, and goes on with it", asy
   expect(member.applier.backlog).toBe(0);
 });
 
-test("entries behind a very large one do not wait until that is on disk", async () => {
+test("entries after a very large one do not wait until it is on disk", async () => {
   const member = await leader();
   const { state } = member.dir;
   member.put("a", 20 * FLUSH_BYTES);
@@ -54,7 +54,7 @@ test("entries behind a very large one do not wait until that is on disk", async 
   expect(member.flusher.isOverfull).toBe(false);
 });
 
-test("everything flushed is released from the log, except for the trailing window", async () => {
+test("compacts all flushed entries, except for the trailing window", async () => {
   const member = await leader();
   for (let i = 0; i < 30; i++) await member.done(`k${i}`);
   await member.world.runFor(3 * FLUSH_MS);
@@ -74,7 +74,7 @@ test("the trailing window counts writes, however many of them share an entry", a
   expect(base.index).toBeGreaterThanOrEqual(lastIndex - shared.size);
 });
 
-test("the log stays for a member that is lost, but not for ever", async () => {
+test("retains the log for an unreachable member, but not forever", async () => {
   const member = await leader();
   await member.done("a");
   await member.world.runFor(2 * FLUSH_MS);
@@ -87,7 +87,7 @@ test("the log stays for a member that is lost, but not for ever", async () => {
   expect(member.raft.status().base.index).toBeGreaterThan(base.index);
 });
 
-test("a flush that fails ends the member, and releases nothing", async () => {
+test("a failed flush stops the member, and compacts nothing", async () => {
   const member = await leader();
   for (let i = 0; i < 20; i++) await member.done(`k${i}`);
   const { base } = member.raft.status();

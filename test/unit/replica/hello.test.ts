@@ -16,7 +16,7 @@ const header = {
   ...{ kind: "installSnapshot" as const, term: term(3), session: 9, index: logIndex(8), snapshotTerm: term(2), conf },
 };
 
-describe("what members tell each other at first", () => {
+describe("the hello between members", () => {
   test("golden bytes", () => {
     expectGoldenLines("hello", {
       ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello)])),
@@ -24,7 +24,7 @@ describe("what members tell each other at first", () => {
     });
   });
 
-  test("a hello is read as it was written, also if a newer member says more", () => {
+  test("round-trips, even if a newer member adds fields", () => {
     for (const hello of Object.values(HELLOS)) {
       const bytes = encodeHello(hello);
       expect(decodeHello(bytes)).toEqual(hello);

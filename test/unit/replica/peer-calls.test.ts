@@ -1,4 +1,4 @@
-/** Calls between two members, over a wire in the test's hand. */
+/** RPCs between two members, over a connection that the test controls. */
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../../src/base/ids.ts";
@@ -18,7 +18,7 @@ class Rig {
   readonly world = new SimulatedWorld({ seed: 5 });
   readonly sent: Uint8Array[] = [];
   connected = true;
-  /** What a connection takes. */
+  /** The largest message that the connection accepts. */
   longest = Infinity;
   served: (request: Request, deadline: number) => Promise<Result> = async () => ALIVE;
   a: PeerCalls = this.#member((message) => this.b.onMessage(A, message));
@@ -39,12 +39,12 @@ class Rig {
     });
   }
 
-  /** The member that asks begins anew, under the id that it had. */
+  /** Restarts the calling member with the same id. */
   restart(): void {
     this.a = this.#member((message) => this.b.onMessage(A, message), 2);
   }
 
-  /** How it ends, and after how long. */
+  /** The promise's value or error, and the time until it settled. */
   async end(promise: Promise<unknown>): Promise<{ readonly value: unknown; readonly afterMs: number }> {
     const begun = this.world.clock.now();
     const value = await this.world.settle(promise.catch((error: unknown) => error));
@@ -53,7 +53,7 @@ class Rig {
 }
 
 describe("a call", () => {
-  test("carries the request, its time and the answer", async () => {
+  test("carries the request, its timeout and the response", async () => {
     const rig = new Rig();
     let asked: unknown;
     rig.served = async (request, deadline) => {
@@ -69,7 +69,7 @@ describe("a call", () => {
     ]);
   });
 
-  test("of an earlier run is not answered to a later one's", async () => {
+  test("does not get the response to an earlier incarnation's call", async () => {
     const rig = new Rig();
     rig.served = async ({ kind }) => {
       if (kind === "leaseKeepAlive") await new Promise<void>((resolve) => rig.world.clock.after(100, resolve));
@@ -86,7 +86,7 @@ describe("a call", () => {
   test.each([
     [{ kind: "leaseTimeToLive", id: leaseId(7n), keys: true } as const, "rejected"],
     [PROMOTE, "applied"],
-  ])("whose answer cannot be sent is refused by name, not left to its deadline: %o", async (request, outcome) => {
+  ])("whose response cannot be sent fails with a specific error, not by timeout: %o", async (request, outcome) => {
     const rig = new Rig();
     rig.longest = 200;
     const keys = Array.from({ length: 100 }, () => new Uint8Array(10));
@@ -96,14 +96,14 @@ describe("a call", () => {
     expect(afterMs).toBe(20);
   });
 
-  test("carries the other's refusal, with all that it says", async () => {
+  test("carries the peer's error with all its details", async () => {
     const rig = new Rig();
     rig.served = () => Promise.reject(new StoreError("MEMBER_NOT_FOUND", { details: { id: 9n } }));
     const { value } = await rig.end(rig.a.call(B, PROMOTE, 3_000));
     expect(value).toMatchObject({ code: "MEMBER_NOT_FOUND", outcome: "rejected", details: { id: 9n } });
   });
 
-  test("that cannot be sent certainly did not happen", async () => {
+  test("that cannot be sent has the outcome rejected", async () => {
     const rig = new Rig();
     rig.connected = false;
     const { value, afterMs } = await rig.end(rig.a.call(B, PROMOTE, 3_000));
@@ -136,7 +136,7 @@ describe("a call", () => {
     ["not when the same still leads", KEEP_ALIVE, (rig) => rig.a.leaderChanged(B), "TIMEOUT", "rejected", 3_000],
     ["when the member stops", PROMOTE, (rig) => rig.a.failAll(), "STOPPED", "unknown", 100],
   ];
-  test.each(ends)("without an answer ends %s", async (_name, request, happens, code, outcome, afterMs) => {
+  test.each(ends)("without a response fails %s", async (_name, request, happens, code, outcome, afterMs) => {
     const rig = new Rig();
     rig.served = () => new Promise(() => {});
     const ended = rig.a.call(B, request, 3_000);
@@ -145,19 +145,19 @@ describe("a call", () => {
   });
 });
 
-test("what nobody asked for, from whomever, changes nothing", async () => {
+test("ignores unsolicited messages from any member", async () => {
   const rig = new Rig();
   rig.served = () => new Promise(() => {});
   const ended = rig.a.call(B, KEEP_ALIVE, 1_000);
   for (const bytes of [[], [PEER_CALL], [PEER_CALL, 1, 0, 0, 0, 99, 1], [PEER_CALL, 0, 0, 0, 0, 1, 2]]) {
     rig.a.onMessage(B, Uint8Array.from(bytes));
   }
-  // The right number from the wrong member.
+  // The right call id from the wrong member.
   rig.a.onMessage(STRANGER, Uint8Array.from([PEER_CALL, 1, ...rig.sent[0]!.subarray(2, 6), 0x90]));
   expect(await rig.end(ended)).toMatchObject({ value: { code: "TIMEOUT" }, afterMs: 1_000 });
 });
 
-test("bytes that are no request are refused, bytes that are no answer end the call", async () => {
+test("a malformed request is rejected, and a malformed response fails the call", async () => {
   const rig = new Rig();
   rig.b.onMessage(A, Uint8Array.from([PEER_CALL, 0, 0, 0, 0, 1, 0, 0, 3, 232, 0xc1]));
   await rig.world.runFor(100);
@@ -169,7 +169,7 @@ test("bytes that are no request are refused, bytes that are no answer end the ca
   expect(await rig.end(ended)).toMatchObject({ value: { code: "INTERNAL" }, afterMs: 0 });
 });
 
-test("at most 16,384 calls are in flight, at the member that asks and at the one that serves", async () => {
+test("at most 16,384 calls are in flight, at the caller and at the callee", async () => {
   const rig = new Rig();
   rig.served = () => new Promise(() => {});
   const call = (): Promise<unknown> => rig.a.call(B, KEEP_ALIVE, 60_000);

@@ -15,7 +15,7 @@ function opened(linearizable: () => Promise<void> = async () => {}) {
   return { world, versions };
 }
 
-test("a newer form is not used while a member has named an older version", () => {
+test("a newer format is not used while a member reports an older version", () => {
   const { versions } = opened();
   expect(versions.allSupport(3)).toBeUndefined();
   versions.record(c, 2);
@@ -31,7 +31,7 @@ test("an older member that connects soon after the start is waited for", async (
   expect(versions.allSupport(3)).toBe(false);
 });
 
-test("a member that is down does not switch a newer form off", async () => {
+test("a member that is down does not disable a newer format", async () => {
   const { world, versions } = opened();
   expect(await world.settle(outcome(versions.settle(3, 500)))).toBe("TIMEOUT");
   await world.settle(versions.settle(3, 5_000));

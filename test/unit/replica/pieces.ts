@@ -1,6 +1,6 @@
 /**
- * The pieces of one member's log on a simulated disk, joined as the replica joins them. Its messages to other members are kept, and the test
- * says what those members answer.
+ * The components around one member's log, on a simulated disk, wired as in the replica. Outgoing messages are recorded,
+ * and the test supplies the peers' responses.
  */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
@@ -32,7 +32,7 @@ const THIRD = memberId(0xa3n);
 const ELECTION_MS = 1_000;
 export const FLUSH_MS = 100;
 export const FLUSH_BYTES = 10_000;
-/** Entries that stay in the log behind a flush. */
+/** The entries that the log retains below the flushed index. */
 export const TRAILING = 5;
 
 interface Proposed {
@@ -56,7 +56,7 @@ export class Pieces {
   flushes = 0;
   readonly #slab = new Slab();
 
-  /** A member alone, or one of three. */
+  /** Opens a single member, or one member of three. */
   static async open(members: 1 | 3): Promise<Pieces> {
     const world = new SimulatedWorld({ seed: 1, syncMs: [1, 2] });
     const host = world.host("n1");
@@ -171,19 +171,19 @@ export class Pieces {
     return { proposal, applied: caller.promise };
   }
 
-  /** The same, and resolves when it is applied. */
+  /** Like `put`, but resolves when the put is applied. */
   done(key: string, bytes?: number): Promise<Applied> {
     return this.world.settle(this.put(key, bytes).applied);
   }
 
-  /** Of a member alone: makes it the leader. */
+  /** Makes a single member the leader. */
   async lead(): Promise<void> {
     this.driver.start();
     this.raft.campaign();
     await this.world.until(() => this.driver.soft.role === "leader", 1_000);
   }
 
-  /** Of one of three: the same, with the vote of `OTHER`. */
+  /** Makes one member of three the leader, with the vote of `OTHER`. */
   async leadOthers(): Promise<void> {
     this.driver.start();
     this.raft.campaign();
@@ -197,7 +197,7 @@ export class Pieces {
     await this.world.until(() => this.driver.soft.role === "leader", 1_000);
   }
 
-  /** `OTHER` has everything that it was sent. */
+  /** `OTHER` acknowledges everything that it was sent. */
   acknowledge(): void {
     const last = this.sent.findLast(({ to, message }) => to === OTHER && message.kind === "append")!.message as Append;
     const index = logIndex(last.prevIndex + last.entries.length);

@@ -5,7 +5,7 @@ import { type Proposal, Proposals } from "../../../src/replica/proposals.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { bytes, envelopeOf } from "../../support/state.ts";
 
-test("a proposal is waited for until it is answered or given up, placed in this member's log or in another's", async () => {
+test("a proposal is pending until it is applied or abandoned, whether appended locally or forwarded", async () => {
   const proposals = new Proposals(1);
   const add = (deadline: number): { ref: number; settled: Promise<unknown>; proposal: Proposal } => {
     const ref = proposals.nextRef++;
@@ -33,7 +33,7 @@ test("a proposal is waited for until it is answered or given up, placed in this 
   const envelope = { ...envelopeOf({ kind: "put", key: bytes("k"), value: bytes("") }, 1), ref: forwarded.ref };
   const outcome = { ok: true, result: { kind: "leaseList", leases: [] } } as const;
   const applied = { index: logIndex(2), term: term(1), position: 0, isLast: true, envelope, outcome };
-  // Another run's, or another member's, with the same number.
+  // The same ref from another incarnation, or from another member.
   proposals.applied({ ...applied, envelope: { ...envelope, incarnation: 2 } });
   proposals.applied({ ...applied, envelope: { ...envelope, proposer: memberId(9n) } });
   expect(proposals.isPending(forwarded.proposal.envelope)).toBe(true);
@@ -49,7 +49,7 @@ test("a proposal is waited for until it is answered or given up, placed in this 
 class Rig {
   readonly proposals = new Proposals(3);
 
-  /** `onlyInTerm`: what a leader proposes for itself, which has no deadline. */
+  /** `onlyInTerm`: the leader's own proposals, which have no deadline. */
   add(deadline: number = Infinity): {
     readonly ref: number;
     readonly end: Promise<unknown>;
@@ -76,7 +76,7 @@ class Rig {
   }
 }
 
-test("no two runs of a member use the same numbers", () => {
+test("no two incarnations of a member use the same refs", () => {
   const last = new Proposals(1);
   const refs = new Set(Array.from({ length: 1_000 }, () => last.nextRef++));
   const next = new Proposals(2);
@@ -84,7 +84,7 @@ test("no two runs of a member use the same numbers", () => {
   expect(Number.isSafeInteger(new Proposals(2 ** 40).nextRef + 2 ** 32)).toBe(true);
 });
 
-test("what was placed in an older term is certainly lost once a newer term's entry is applied, at whatever index", async () => {
+test("a proposal appended in an older term is certainly lost once a newer term's entry is applied, at any index", async () => {
   const rig = new Rig();
   const cut = rig.place(9, 1);
   const written = rig.place(9, 3);
@@ -94,7 +94,7 @@ test("what was placed in an older term is certainly lost once a newer term's ent
   expect(rig.proposals.decoded(logIndex(9), term(3))).toBeDefined();
 });
 
-test("what was handed to another member's log may have been written there, though a newer term's entry is applied", async () => {
+test("a forwarded proposal has an unknown outcome once a newer term's entry is applied", async () => {
   const rig = new Rig();
   const [old, fresh] = [rig.forward(1), rig.forward(2)];
   rig.proposals.newTermApplied(term(2));
@@ -102,14 +102,14 @@ test("what was handed to another member's log may have been written there, thoug
   expect(rig.proposals.isPending(fresh.proposal.envelope)).toBe(true);
 });
 
-test("a proposal that was handed over may be applied after its deadline", async () => {
+test("a submitted proposal may still be applied after its deadline", async () => {
   const rig = new Rig();
   const { end } = rig.place(1, 1, 100);
   rig.proposals.expire(100);
   expect(await end).toMatchObject({ code: "TIMEOUT", outcome: "unknown" });
 });
 
-test("a snapshot ends what may be in it, and what can no longer come", async () => {
+test("a snapshot fails the proposals that it may contain, and those that can no longer commit", async () => {
   const rig = new Rig();
   const [inside, beyond, forwarded] = [rig.place(5, 1), rig.place(9, 1), rig.forward(4)];
   const fresh = rig.add();
@@ -120,7 +120,7 @@ test("a snapshot ends what may be in it, and what can no longer come", async () 
   expect(rig.proposals.isPending(fresh.proposal.envelope)).toBe(true);
 });
 
-test("what nobody waits for any more does not gather while there is no leader", () => {
+test("abandoned proposals do not accumulate while there is no leader", () => {
   const rig = new Rig();
   for (let i = 0; i < 100; i++) {
     const { proposal } = rig.add(i);
@@ -130,8 +130,8 @@ test("what nobody waits for any more does not gather while there is no leader", 
   expect([rig.proposals.count, rig.proposals.parkedCount]).toEqual([0, 0]);
 });
 
-describe("a group", () => {
-  test("that the core refused is offered again whole, without those that nobody waits for", async () => {
+describe("a batch", () => {
+  test("that the core rejected is retried whole, without abandoned proposals", async () => {
     const rig = new Rig();
     const [a, b, c] = [rig.add(), rig.add(1), rig.add()];
     const group = rig.proposals.proposeBatch([a.proposal, b.proposal, c.proposal], term(1));
@@ -139,13 +139,13 @@ describe("a group", () => {
     expect(await b.end).toMatchObject({ code: "TIMEOUT", outcome: "unknown" });
     rig.proposals.dropped(group.ref, "noLeader");
     expect(rig.proposals.takeParked()).toEqual([a.proposal, c.proposal]);
-    // It was not executed, so a newer term ends nothing. A refusal that comes twice does nothing.
+    // The batch was not executed, so a newer term fails nothing. A duplicate rejection has no effect.
     rig.proposals.newTermApplied(term(2));
     rig.proposals.dropped(group.ref, "notMember");
     expect([a, b, c].map(({ proposal }) => rig.proposals.isPending(proposal.envelope))).toEqual([true, false, true]);
   });
 
-  test("is lost whole when another term's entry is committed at its place", async () => {
+  test("is lost whole when another term's entry is committed at its index", async () => {
     const rig = new Rig();
     const [a, b] = [rig.add(), rig.add()];
     rig.proposals.appended(rig.proposals.proposeBatch([a.proposal, b.proposal], undefined).ref, {

@@ -1,4 +1,4 @@
-/** Who waits for a linearizable read: bounded, and answered whatever happens. */
+/** Pending linearizable reads: their number is bounded, and each one completes. */
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex } from "../../../src/base/ids.ts";
@@ -6,7 +6,7 @@ import { Reads } from "../../../src/replica/reads.ts";
 
 const MOST = 100_000;
 
-test("as many as there may be wait through refusals and retries, one more is refused, and all are answered", async () => {
+test("the maximum number of reads survives rejections and retries, one more is rejected, and all complete", async () => {
   const reads = new Reads(1);
   let answered = 0;
   const waits = Array.from({ length: MOST }, () => reads.wait(1_000).then(() => answered++));
@@ -14,7 +14,7 @@ test("as many as there may be wait through refusals and retries, one more is ref
   reads.dropped(reads.begin(0)!, 0);
   reads.leaderChanged();
   const ref = reads.begin(10)!;
-  reads.expire(600); // asked again after a while, each still waiting
+  reads.expire(600); // The request is retried after a while. All reads are still pending.
   const again = reads.begin(600)!;
   expect(again).not.toBe(ref);
   reads.confirmed(again, logIndex(7), logIndex(3));
@@ -24,7 +24,7 @@ test("as many as there may be wait through refusals and retries, one more is ref
   expect([answered, reads.count]).toEqual([MOST, 0]);
 }, 30_000);
 
-test("the end answers everybody", async () => {
+test("stopping fails all pending reads", async () => {
   const reads = new Reads(1);
   const waits = Array.from({ length: MOST }, () => reads.wait(1_000).catch((error: unknown) => error));
   reads.failAll(new StoreError("STOPPED"));
@@ -33,7 +33,7 @@ test("the end answers everybody", async () => {
   expect(reads.count).toBe(0);
 });
 
-test("no two runs of a member use the same numbers: an answer to an earlier run's read says too little", () => {
+test("no two incarnations use the same refs, since a response to an earlier one's read may be stale", () => {
   const refs = [1, 2].map((incarnation) => {
     const reads = new Reads(incarnation);
     reads.wait(1_000).catch(() => {});

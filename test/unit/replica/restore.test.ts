@@ -1,6 +1,6 @@
 /**
- * A restore that the power fails or that is killed between every two steps of the disk leaves an empty directory or a whole
- * member, and the same restore then succeeds.
+ * A power loss or a kill between any two disk steps of a restore leaves an empty directory or a complete member.
+ * Running the same restore again then succeeds.
  */
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, toHex } from "../../../src/base/bytes.ts";
@@ -21,7 +21,7 @@ import { crashAt, DEATHS } from "../../support/storage-member.ts";
 
 const seed = testSeed();
 
-/** More than a batch, so that the copy has a middle. */
+/** Writes more than one batch, so that the copy can be interrupted midway. */
 function fill(member: Member): void {
   for (let i = 0; i < 12; i++) member.ask({ kind: "put", key: bytes(`k${i % 10}`), value: bytes("v".repeat(100_000)) });
   member.apply({ kind: "leaseGrant", id: leaseId(77), ttl: 600 });
@@ -54,7 +54,7 @@ const restore = (disk: Disk, withoutUsers?: boolean) =>
     },
   });
 
-/** Opens it as a member does, and says what is in it. */
+/** Opens the data directory as a member does, and returns its contents. */
 async function survey(disk: Disk): Promise<{ records: Map<string, number>; machine: StateMachine; dir: DataDir }> {
   const dir = await openDataDir(disk, { checksum });
   const records = new Map<string, number>();
@@ -82,12 +82,12 @@ const whole = await (async () => {
   return survey(disk);
 })();
 
-test("a restored state: revisions moved on and compacted, leases whole again, members the new ones", () => {
+test("a restored state has bumped and compacted revisions, full lease TTLs and the new members", () => {
   const { machine } = whole;
   expect(machine.revision).toBe(1_000_000_015);
   expect(machine.compactRevision).toBe(1_000_000_015);
   expect(machine.compactionPending).toBe(true);
-  // Otherwise clients could take a cluster for another one that was restored from the same file.
+  // Otherwise clients could confuse two clusters that were restored from the same file.
   expect(machine.clusterId).toBe(NO_CLUSTER);
   const { kvs, count } = finishRead(machine.startRange({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0") }));
   expect(count).toBe(10);
@@ -102,13 +102,13 @@ test("a restored state: revisions moved on and compacted, leases whole again, me
   ).toEqual(["n1", "n2"]);
 });
 
-test("a restored cluster has its users, and still asks who calls", () => {
+test("a restored cluster has its users, and still requires authentication", () => {
   const { users, access } = whole.machine;
   expect([users.isEnabled, users.userNames(), users.revision]).toEqual([true, ["root"], 3]);
   expect(access.authorize(ANONYMOUS, { kind: "range", key: bytes("k1") })).toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
-test("a cluster that is restored without users is open to everybody", async () => {
+test("a cluster restored without users has authentication disabled", async () => {
   const disk = newDisk(seed);
   await restore(disk, true);
   const { machine, dir } = await survey(disk);
@@ -140,7 +140,7 @@ describe(`a crash between every two steps of a restore (seed ${seed})`, () => {
   });
 });
 
-test("a file that changes between the two readings leaves nothing", async () => {
+test("a file that changes between the two passes leaves nothing behind", async () => {
   const other = await snapshotFileOf((member) => {
     member.ask({ kind: "put", key: bytes("a"), value: bytes("1") });
   });

@@ -1,4 +1,4 @@
-/** What a keep-alive may overtake. The whole way is told in test/robustness/simulation/leases.test.ts. */
+/** Which entries a keep-alive may overtake. test/robustness/simulation/leases.test.ts covers the whole path. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LogIndex, leaseId, logIndex, term } from "../../../src/base/ids.ts";
@@ -21,14 +21,14 @@ function revokesOf(log: readonly Command[]): (lease: bigint, applied: number, in
   return (lease, applied, index) => revokes.mayRevoke(leaseId(lease), logIndex(applied), logIndex(index));
 }
 
-test("a lease may end by each of its revokes that is not applied, and by no other entry", () => {
+test("only a lease's own unapplied revokes may revoke it", () => {
   const mayRevoke = revokesOf([put, revoke, put, revoke, put]);
   expect([mayRevoke(ONE, 0, 1), mayRevoke(OTHER, 0, 1)]).toEqual([false, false]);
   expect([mayRevoke(ONE, 0, 3), mayRevoke(OTHER, 0, 3)]).toEqual([true, false]);
   expect([mayRevoke(ONE, 1, 5), mayRevoke(ONE, 3, 5), mayRevoke(ONE, 4, 5)]).toEqual([true, true, false]);
 });
 
-test("an entry that this member does not know to be committed may be anything", () => {
+test("an entry that is not known to be committed may be a revoke", () => {
   const log = [put];
   const mayRevoke = revokesOf(log);
   expect(mayRevoke(ONE, 0, 2)).toBe(true);
@@ -36,6 +36,6 @@ test("an entry that this member does not know to be committed may be anything", 
   expect(mayRevoke(ONE, 0, 2)).toBe(false);
 });
 
-test("a revoke shares its entry with nothing: that is where it is looked for", () => {
+test("a revoke is never batched, because only unbatched entries are searched for it", () => {
   expect(canBatch(revoke, 40)).toBe(false);
 });

@@ -1,4 +1,4 @@
-/** A snapshot's way between two members, each in the test's hand: whoever falls silent is given up, whoever works is not. */
+/** Snapshot transfer between two members that the test controls. A silent peer is abandoned, but a slow one is not. */
 import { expect, test } from "vitest";
 import { memberId, term } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
@@ -13,7 +13,7 @@ const A = memberId(1n);
 const B = memberId(2n);
 const STALL_MS = 1_000;
 
-/** Two ends of one stream. What is sent arrives in the next turn; of a sender that is `gone`, nothing more does. */
+/** The two ends of one stream. Sent data arrives in the next event loop iteration, unless the sender is `gone`. */
 class Stream {
   readonly closed: string[] = [];
   gone = false;
@@ -52,7 +52,7 @@ async function rig(
   const warnings: string[] = [];
   const log = { ...silent, warn: (_fields: object, message: string) => warnings.push(message) };
   const [sending, receiving] = [world.host("n1").boot(log), world.host("n2").boot()];
-  // In a space that is none of the machine's business.
+  // Keys in a key space that the state machine ignores.
   const keyOf = (i: number): Uint8Array => Uint8Array.of(KEY_SPACE.conf, i);
   const records = Array.from({ length: 40 }, (_, i) => [keyOf(i), new Uint8Array(60_000)] as const);
   await world.settle(createState(sending.disk, "state-1", at(50, 2), records, checksum));
@@ -98,7 +98,7 @@ async function rig(
   return { world, sender, reception, disk: receiving.disk, ends, forms, warnings, stream: () => stream };
 }
 
-test("a sender that falls silent is given up, and the next one is heard", async () => {
+test("a silent sender is abandoned, and the next one is accepted", async () => {
   let gone = true;
   const { world, sender, ends, stream } = await rig(undefined, () => gone);
   sender.start(B, 1);
@@ -135,7 +135,7 @@ test("a receiver that cannot be reached does not fill the log", async () => {
   expect(warnings).toEqual(["a snapshot was not delivered"]);
 });
 
-test("a receiver that needs long for what it got is waited for", async () => {
+test("waits for a receiver that is slow to install the snapshot", async () => {
   const slow = 5 * STALL_MS;
   const { world, sender, ends } = await rig(async (_from, _message, state) => {
     await new Promise<void>((resolve) => world.clock.after(slow, resolve));
@@ -148,7 +148,7 @@ test("a receiver that needs long for what it got is waited for", async () => {
   expect(ends).toEqual(["1 ok"]);
 });
 
-test("once it is closed, what had arrived of a snapshot is gone", async () => {
+test("closing removes a partly received snapshot", async () => {
   const { world, sender, reception, disk, ends } = await rig();
   sender.start(B, 1);
   const states = (): Promise<string[]> =>

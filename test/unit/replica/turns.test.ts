@@ -7,7 +7,7 @@ import { checkedOptions } from "../../../src/server/checked-options.ts";
 import { MetricsSink } from "../../../src/server/metrics/histograms.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
-test("a caller that repeats a refused command at once does not keep the event loop from its other work", async () => {
+test("a caller that immediately retries a rejected command does not starve the event loop", async () => {
   const world = new SimulatedWorld({ seed: 1 });
   const boot = world.host("n1").boot();
   const clock = new OwnedClock(boot.clock);

@@ -13,12 +13,12 @@ import { Story } from "../../support/story.ts";
 const SELF = memberId(1n);
 const MINUTE = 60_000;
 
-/** A store that grows by a revision each second, or as told, and a leadership in the test's hand. */
+/** A store that grows by one revision per second by default. The test controls the leadership. */
 class Rig {
   readonly world = new SimulatedWorld({ seed: 1 });
   readonly compacted: { readonly atMs: number; readonly revision: number }[] = [];
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
-  /** What the next proposals end with. */
+  /** The error with which the next proposals fail. */
   refusal: StoreError | undefined;
   held: Deferred<void> | undefined;
   keys = 1;
@@ -58,7 +58,7 @@ class Rig {
     this.#compactor.start();
   }
 
-  /** What was proposed in so many minutes from now on: when, and to which revision, in minutes. */
+  /** Runs for `minutes`. Returns the time and target revision of each proposed compaction, both in minutes. */
   async run(minutes: number): Promise<string[]> {
     this.compacted.length = 0;
     await this.world.runFor(minutes * MINUTE);
@@ -71,21 +71,21 @@ class Rig {
 }
 
 describe("periodic", () => {
-  test("keeps its period, and compacts once in each", async () => {
+  test("retains one period, and compacts once per period", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
     expect(await rig.run(9.99)).toEqual([]);
-    // The oldest sample: of the start, then of a period and one sample ago.
+    // The oldest sample is first that of the start, and later one period and one sample old.
     expect(await rig.run(30.02)).toEqual(["10 0", "20 9", "30 19", "40 29"]);
     rig.stop();
     expect(await rig.run(60)).toEqual([]);
   });
 
-  test("of more than an hour compacts each hour", async () => {
+  test("compacts hourly if the period is longer than an hour", async () => {
     const rig = new Rig({ mode: "periodic", ms: 180 * MINUTE });
     expect(await rig.run(301)).toEqual(["180 0", "240 54", "300 114"]);
   });
 
-  test("goes on sampling where it does not lead, and compacts once it does", async () => {
+  test("keeps sampling as a follower, and compacts once it leads", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
     rig.soft = { ...rig.soft, role: "follower" };
     expect(await rig.run(34.5)).toEqual([]);
@@ -93,7 +93,7 @@ describe("periodic", () => {
     expect(await rig.run(12)).toEqual(["35 24", "45 34"]);
   });
 
-  test("tries again at the next sample after a failure, not where another has compacted already", async () => {
+  test("retries at the next sample after a failure, unless another member has already compacted", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
     rig.refusal = new StoreError("LEADER_CHANGED", { outcome: "unknown" });
     expect(await rig.run(12.5)).toEqual(["10 0", "11 0", "12 1"]);
@@ -103,7 +103,7 @@ describe("periodic", () => {
     expect(await rig.run(1)).toEqual(["23 12"]);
   });
 
-  test("has one compaction under way at the most, and none for a store that stands still", async () => {
+  test("has at most one compaction in flight, and none for an idle store", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
     rig.held = deferred<void>();
     expect(await rig.run(30)).toEqual(["10 0"]);
@@ -114,7 +114,7 @@ describe("periodic", () => {
 });
 
 describe("revision", () => {
-  test("keeps so many revisions, looking each five minutes", async () => {
+  test("retains the configured revisions, checking every five minutes", async () => {
     const rig = new Rig({ mode: "revision", revisions: 420 });
     // 300 revisions in five minutes: nothing is old enough at first.
     expect(await rig.run(5)).toEqual([]);
@@ -126,31 +126,31 @@ describe("revision", () => {
   });
 });
 
-describe("many revisions do not wait for the interval", () => {
+describe("many revisions trigger a compaction before the interval", () => {
   const seconds = (rig: Rig): string[] => rig.compacted.map(({ atMs, revision: at }) => `${atMs / 1_000} ${at}`);
 
-  test("where revisions are counted", async () => {
+  test("in revision mode", async () => {
     const rig = new Rig({ mode: "revision", revisions: 1_000 }, (now) => 40_000 * now);
     await rig.run(9.5 / 60);
-    // 100,000 and what is kept are there after 2.6 seconds, and so many again each 2.5.
+    // 100,000 revisions plus the retained ones exist after 2.6 seconds, and 100,000 more every 2.5 seconds.
     expect(seconds(rig)).toEqual(["3 119001", "6 239001", "9 359001"]);
     rig.keys = 1_000_000;
     await rig.run(60 / 60);
-    // A compaction visits each key: no more often than as many revisions come.
+    // A compaction visits every key, so it waits for at least as many revisions as there are keys.
     expect(seconds(rig)).toEqual(["34 1359001", "59 2359001"]);
   });
 
-  test("nor of a period, which is kept all the same", async () => {
+  test("in periodic mode, which still retains its period", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE }, (now) => 2_000 * now);
     await rig.run(800 / 60);
-    // The first as without it; then 100,000 at a time, each ten minutes after it was reached.
+    // The first compaction is the regular one. Then 100,000 revisions at a time, each ten minutes after it was reached.
     expect(seconds(rig)).toEqual(["600 1", "650 100001", "700 200001", "750 300001", "800 400001"]);
     rig.keys = 1_000_000;
     await rig.run(500 / 60);
     expect(seconds(rig)).toEqual(["1300 1400001"]);
   });
 
-  test("and the regular ones go on in between", async () => {
+  test("and regular compactions continue in between", async () => {
     const hour = 60 * MINUTE;
     // Many in the first hour, few from then on.
     const rig = new Rig({ mode: "periodic", ms: 10 * hour }, (now) => (now < 3_600 ? 50 * now : 180_000 + now - 3_600));
@@ -208,8 +208,8 @@ describe("parseRetention", () => {
   });
 });
 
-describe("a cluster that compacts by itself", () => {
-  test("forgets what is older than its period on every member, whoever leads, and nothing younger", async () => {
+describe("a cluster with auto-compaction", () => {
+  test("compacts exactly the history older than its period on every member, whichever leads", async () => {
     const server = { autoCompactionRetention: "10s" };
     const { cluster, world } = await new Story(311, { server }).ready();
     const put = async (): Promise<void> => {
@@ -226,13 +226,13 @@ describe("a cluster that compacts by itself", () => {
       await put();
       await world.runFor(1_000);
     }
-    // Every member is where the newest attempt put it: between 10 s and two periods and a sample ago.
+    // Every member is at the latest compaction, which is between 10 s and two periods plus one sample old.
     expect(new Set(compactRevisions()).size).toBe(1);
     expect(compactRevisions()[0]).toBeGreaterThan(61 - 23);
     expect(compactRevisions()[0]).toBeLessThanOrEqual(61 - 10);
   });
 
-  test("off means off", async () => {
+  test("does not compact with a retention of 0", async () => {
     const server = {
       autoCompactionMode: "revision",
       autoCompactionRetention: 0,

@@ -1,15 +1,15 @@
-/** New members, and what comes between their first start and their first word from the cluster. */
+/** New members, between their first start and their first contact with the cluster. */
 import { expect, test } from "vitest";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 
-test("one that was killed before it had anything from its cluster starts again with its list", async () => {
+test("a member killed before any contact with its cluster restarts with its member list", async () => {
   const world = new SimulatedWorld({ seed: 2 });
   const host = world.host("n1");
   const own = { name: "n1", listenPeerUrl: "ws://n1:7401" };
-  // Of a cluster in which no founder is left: nothing shows its token.
+  // A cluster with no initial member left, so nothing reveals its cluster token.
   const members = [3n, 4n].map((id, i) => {
     const peerUrls = [`ws://n${i + 1}:7401`];
     return { id: memberId(id), name: "", peerUrls, clientUrls: [], isLearner: false };

@@ -1,4 +1,6 @@
-/** A page on another origin, in a real browser, tries to write through a member's JSON gateway. */
+/**
+ * Cross-origin requests: a page on another origin, in a real browser, tries to write through a member's JSON gateway.
+ */
 import { spawn, spawnSync } from "node:child_process";
 import { createServer } from "node:http";
 import { expect, test } from "vitest";
@@ -11,7 +13,9 @@ const BROWSER = ["chromium", "chromium-browser", "google-chrome"].find(
   (name) => spawnSync(name, ["--version"], { stdio: "ignore" }).status === 0,
 );
 
-/** With `no-cors` and a plain text the browser asks no permission first: it sends the request and hides the answer. */
+/**
+ * With `no-cors` and a plain text body, the browser sends no preflight. It sends the request and hides the response.
+ */
 const SCRIPT = `
 const put = (url, key, options) =>
   fetch(url + "/v3/kv/put", { method: "POST", body: JSON.stringify({ key: btoa(key), value: "" }), ...options })
@@ -26,7 +30,7 @@ const put = (url, key, options) =>
 })();`;
 
 test.skipIf(BROWSER === undefined)(
-  "it is refused unless its origin is allowed (skipped without Chromium)",
+  "a page's request is rejected unless its origin is allowed (skipped without Chromium)",
   async () => {
     let urls: readonly string[] = [];
     const site = createServer((_, response) => {
@@ -40,7 +44,7 @@ test.skipIf(BROWSER === undefined)(
 
     const profile = temporaryDir();
     const args = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"];
-    // Its time stands still while a request is under way, so the page is looked at when all have been answered.
+    // Virtual time is paused while a request is in flight, so the DOM is dumped after all responses have arrived.
     args.push("--disable-background-networking", "--virtual-time-budget=10000", `--user-data-dir=${profile}`);
     const browser = spawn(BROWSER!, [...args, "--dump-dom", origin], { stdio: ["ignore", "pipe", "ignore"] });
     let page = "";

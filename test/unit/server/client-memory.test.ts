@@ -61,7 +61,7 @@ test("unauthenticated connections share a sixteenth of the budget", () => {
   expect(evicted).toEqual(["other"]);
 });
 
-test("a response above the budget is rejected in every protocol, and memory comes back", async () => {
+test("a response above the budget is rejected in every protocol, and its memory is released", async () => {
   const node = await openNode({ maxClientMemoryBytes: 1 << 20 });
   for (const key of ["a", "b"]) await node.client().put(key, new Uint8Array(450_000));
   const client = await openClient({ endpoints: [node.clientUrl!] });
@@ -135,7 +135,7 @@ test("unauthenticated callers get few watch streams", async () => {
   for await (const _ of node.client().watch("a", { startRevision: 1 })) break;
 });
 
-test("one address gets a part of the password checks", async () => {
+test("one address gets only a share of the password checks", async () => {
   const node = await openNode();
   await enableUsers(node.client());
   const login = (i: number): Promise<Response> => post(node, "/auth/authenticate", { name: "root", password: `${i}` });
@@ -173,7 +173,7 @@ test("one unauthenticated connection too many closes the oldest of the address t
   expect(String(await once(first, "data"))).toContain("TOO_MANY_CONNECTIONS");
 });
 
-test("too many pipelined requests close their connection, and their handlers hear of it", async () => {
+test("too many pipelined requests close their connection and abort their handlers", async () => {
   let [begun, aborted] = [0, 0];
   const listener = await new WebSocketNetwork().listen({
     ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
@@ -187,7 +187,7 @@ test("too many pipelined requests close their connection, and their handlers hea
   await expect.poll(() => [begun, aborted], { timeout: 30_000 }).toEqual([128, 128]);
 });
 
-test("unauthenticated sockets are read in small pieces, in turn", async () => {
+test("unauthenticated sockets are read in small pieces, round-robin", async () => {
   const throttle = new ReadThrottle(new NodeClock(), () => false);
   const pieces: string[] = [];
   const ends = ["a", "b"].map((name) => {
@@ -201,7 +201,7 @@ test("unauthenticated sockets are read in small pieces, in turn", async () => {
   expect(pieces).toEqual(["a 2048", "b 2048", "a 2048", "b 2048", "a 904", "b 904"]);
 });
 
-test("addresses take turns at being read", async () => {
+test("addresses are read round-robin", async () => {
   const throttle = new ReadThrottle(new NodeClock(), () => false);
   const order: string[] = [];
   const ends = ["a", "a", "a", "b"].map((address) => {
@@ -215,7 +215,7 @@ test("addresses take turns at being read", async () => {
   expect(order).toEqual(["a", "b", "a", "a"]);
 });
 
-test("the peer port reads in small pieces until the other side has proved itself", async () => {
+test("the peer port reads in small pieces until the peer has authenticated", async () => {
   const pieces: number[] = [];
   const listener = await new WebSocketNetwork().listen({
     ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], isForPeers: true, onConnection() {} },
@@ -238,7 +238,7 @@ test("an unauthenticated connection gets 16 pongs in a second", async () => {
   let pongs = 0;
   socket.on("pong", () => void (pongs += 1));
   await once(socket, "open");
-  // The member's second may end between two pings.
+  // The member's one-second window may end between two pings.
   for (let i = 0; i < 33; i++) socket.ping();
   const [, reason] = await once(socket, "close");
   expect(String(reason)).toBe("too many pings");
@@ -273,7 +273,7 @@ test("TLS clients connect while many handshakes are in progress", async () => {
   expect(await Promise.all(Array.from({ length: 64 }, dial))).toHaveLength(64);
 });
 
-test("a connection that offers an upgrade with each request collects no listeners", async () => {
+test("a connection that offers an upgrade with each request leaks no listeners", async () => {
   const warnings: string[] = [];
   const note = ({ name }: Error): void => void warnings.push(name);
   process.on("warning", note);
@@ -286,7 +286,7 @@ test("a connection that offers an upgrade with each request collects no listener
   expect(warnings).not.toContain("MaxListenersExceededWarning");
 });
 
-test("long reads share the steps of a turn, and half of the budget", async () => {
+test("long reads share the steps of an event loop iteration, and half of the budget", async () => {
   const clock = new NodeClock();
   const budget = new MemoryBudget(1_000);
   const scheduler = new ReadScheduler(clock, budget);

@@ -17,12 +17,12 @@ const { clock } = new SimulatedWorld({ seed: 1 });
 const LIST: Request = { kind: "leaseList" };
 const ANSWER = answer({ kind: "leaseList", leases: [] });
 
-/** Users are off. */
+/** Authentication is disabled. */
 const OPEN = { admit: () => SYSTEM_USER, recheck: () => undefined } as unknown as Authorizer;
 
 const ROOMY = { admit: () => {} } as unknown as QuotaEnforcer;
 
-/** Each call that reached a handler. */
+/** A dispatcher that records each call that reaches a handler. */
 function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
   const calls: Call[] = [];
   const handlers = {
@@ -42,7 +42,7 @@ function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; rea
 }
 
 describe("Dispatcher", () => {
-  test("gives consensus the member's own time at the most, and the caller's work all of its time", async () => {
+  test("caps the consensus timeout at the member's limit, and gives the caller's work its full timeout", async () => {
     const { dispatcher, calls } = dispatcherOf();
     for (const timeoutMs of [1_000, 60_000])
       expect(await dispatcher.handle(LIST, { timeoutMs }, SYSTEM_USER)).toBe(ANSWER);
@@ -53,7 +53,7 @@ describe("Dispatcher", () => {
     ]);
   });
 
-  test("what a handler throws at once is a rejection too", async () => {
+  test("a synchronous exception in a handler becomes a rejection", async () => {
     const answered = dispatcherOf().dispatcher.handle(
       { kind: "put", key: EMPTY, value: EMPTY },
       { timeoutMs: 1 },
@@ -62,13 +62,16 @@ describe("Dispatcher", () => {
     await expect(answered).rejects.toMatchObject({ code: "EMPTY_KEY" });
   });
 
-  test.each(["constructor", "toString", "__proto__", "", undefined])("there is no request %j", async (kind) => {
-    const { dispatcher } = dispatcherOf();
-    const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, SYSTEM_USER);
-    await expect(answered).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
-  });
+  test.each(["constructor", "toString", "__proto__", "", undefined])(
+    "rejects the unknown request kind %j",
+    async (kind) => {
+      const { dispatcher } = dispatcherOf();
+      const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, SYSTEM_USER);
+      await expect(answered).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
+    },
+  );
 
-  test("a call that was cancelled before it came reaches nobody", async () => {
+  test("an already cancelled call reaches no handler", async () => {
     const { dispatcher, calls } = dispatcherOf();
     await expect(
       dispatcher.handle(LIST, { timeoutMs: 1, signal: AbortSignal.abort("gone") }, SYSTEM_USER),
@@ -76,7 +79,7 @@ describe("Dispatcher", () => {
     expect(calls).toEqual([]);
   });
 
-  test("a learner refuses what a learner does not serve", async () => {
+  test("a learner rejects requests that are not allowed on learners", async () => {
     expect(ruleOf(LIST, "allowedOnLearner")).toBe(false);
     const { dispatcher, calls } = dispatcherOf(true);
     await expect(dispatcher.handle(LIST, { timeoutMs: 1 }, SYSTEM_USER)).rejects.toMatchObject({

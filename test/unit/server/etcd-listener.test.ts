@@ -1,4 +1,4 @@
-/** What the door for etcd's clients does with what a member or a connection gives it. */
+/** How the listener for the etcd v3 API handles errors, framing and incomplete messages. */
 
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -39,19 +39,19 @@ describe("errors", () => {
     ["STOPPED", "unknown"],
     ["CANCELLED", "unknown"],
     ["DEADLINE_EXCEEDED", "rejected"],
-  ] as const)("%s of a write that is %s is no reason to write twice", (code, outcome) => {
+  ] as const)("%s of a write with the outcome %s does not trigger a retry", (code, outcome) => {
     const refusal = grpcErrorOf(new StoreError(code, { outcome }), put);
     expect(refusal).toMatchObject({ code: 14, message: "etcdserver: request timed out" });
   });
 
-  test("of a read say what they are", () => {
+  test("of a read keep their own message", () => {
     expect(grpcErrorOf(new StoreError("LEADER_CHANGED", { outcome: "unknown" }), range)).toMatchObject({
       code: 14,
       message: "etcdserver: leader changed",
     });
   });
 
-  test("of a real etcd are quorate's own", () => {
+  test("of a real etcd map to quorate's codes", () => {
     expect(errorOf(5, "etcdserver: requested lease not found")).toMatchObject({
       code: "LEASE_NOT_FOUND",
       outcome: "rejected",
@@ -65,7 +65,7 @@ describe("framing", () => {
   const frame = (text: string): Uint8Array =>
     framed(Uint8Array.of(...new Uint8Array(FRAME_PREFIX_BYTES), ...bytes(text)));
 
-  test("finds messages wherever they are cut, and forgets none of what it holds", () => {
+  test("reassembles messages split at any point, and accounts for all buffered bytes", () => {
     const stream = Uint8Array.of(...frame("one"), ...frame(""), ...frame("three"));
     for (let first = 0; first <= stream.length; first++) {
       for (let second = first; second <= stream.length; second++) {
@@ -81,7 +81,7 @@ describe("framing", () => {
     }
   });
 
-  test("refuses what is compressed, and what is too large before it has come", () => {
+  test("rejects compressed messages, and oversized ones before they arrive", () => {
     const refusal = (front: readonly number[]): unknown => {
       try {
         new MessageDeframer(100).push(Uint8Array.from(front), () => {});
@@ -97,7 +97,7 @@ describe("framing", () => {
     });
   });
 
-  test("reads times and writes texts as gRPC has them", () => {
+  test("parses timeouts and percent-encodes messages as gRPC specifies", () => {
     expect(timeoutOf("5S")).toBeGreaterThanOrEqual(5_000);
     expect(timeoutOf("99999999H")).toBe(timeoutOf(undefined));
     expect(() => timeoutOf("5 seconds")).toThrow("malformed");
@@ -154,14 +154,14 @@ describe("incomplete messages", () => {
     return { ask, budget };
   };
 
-  test("of all callers together have a limit, over gRPC and over the gateway", async () => {
+  test("of all callers share one limit, over gRPC and over the gateway", async () => {
     const { ask, budget } = full(undefined, "before the request");
     expect(await ask(true, Uint8Array.of(0, 0, 0, 0, 9, 1))).toBe("8");
     expect(await ask(false, bytes("{"))).toBe(429);
     expect(budget.bytes).toBe(0);
   });
 
-  test("do not make room for an answer that would end the connection", async () => {
+  test("a response too large for the budget fails the call instead of closing the connection", async () => {
     const value = new Uint8Array(1 << 20);
     const kv = {
       key: value,
@@ -173,11 +173,11 @@ describe("incomplete messages", () => {
     };
     const answerTo = (result: Result) => full(result).ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61));
     expect(await answerTo({ kind: "range", revision: revision(2), more: false, count: 1, kvs: [kv] })).toBe("8");
-    // No client repeats a request after this status.
+    // No client retries after this status.
     expect(await answerTo({ kind: "put", revision: revision(2), prevKv: kv })).toBe("9");
   });
 
-  test("of others are no reason to refuse a put that is applied", async () => {
+  test("of other callers do not fail a put that was applied", async () => {
     const { ask } = full(undefined, "after the request");
     expect(await ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61))).toBe("0");
   });

@@ -1,4 +1,4 @@
-/** etcd's JSON gateway on a real member's client port, asked as `curl` would. */
+/** etcd's JSON gateway on a real member's client port, called as `curl` would. */
 import { once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
 import { afterAll, describe, expect, test } from "vitest";
@@ -16,7 +16,7 @@ async function post(path: string, body: string | object, headers: Record<string,
   return { status: response.status, json: (await response.json()) as Record<string, unknown> };
 }
 
-/** Lines of a stream; the request's body has ended. */
+/** The lines of a streamed response. The request body is already complete. */
 async function* lines(path: string, body: object): AsyncGenerator<Record<string, Record<string, unknown>>> {
   const response = await fetch(url + path, { method: "POST", body: JSON.stringify(body) });
   let text = "";
@@ -30,7 +30,7 @@ async function* lines(path: string, body: object): AsyncGenerator<Record<string,
 }
 
 describe("a call", () => {
-  test.each(["/v3", "/v3beta"])("is answered under %s, with integers as texts and nothing that is zero", async (v3) => {
+  test.each(["/v3", "/v3beta"])("is served under %s, with integers as strings and zero values omitted", async (v3) => {
     const written = await post(`${v3}/kv/put`, { key: base64(v3), value: base64("b") });
     expect(written).toMatchObject({ status: 200, json: { header: { revision: expect.stringMatching(/^\d+$/) } } });
     const { revision } = written.json.header as Record<string, string>;
@@ -39,7 +39,7 @@ describe("a call", () => {
     expect(read.json).toEqual({ header: read.json.header, kvs: [kv], count: "1" });
   });
 
-  test("takes ids of 64 bits as bare numbers", async () => {
+  test("accepts 64-bit ids as bare numbers", async () => {
     const id = "7587848390817726465";
     expect((await post("/v3/lease/grant", `{"TTL": 30, "ID": ${id}}`)).json).toMatchObject({ ID: id, TTL: "30" });
     await post("/v3/kv/put", `{"key": "${base64("leased")}", "lease": ${id}}`);
@@ -56,11 +56,11 @@ describe("a call", () => {
     ["/v3/auth/authenticate", { name: "root" }, 400, 9, "etcdserver: authentication is not enabled"],
     ["/v3/maintenance/downgrade", {}, 501, 12, "quorate: the cluster version cannot be downgraded"],
     ["/v3/nothing", {}, 404, 5, "Not Found"],
-  ])("%s %j is refused as etcd does", async (path, body, status, code, message) => {
+  ])("%s %j is rejected as in etcd", async (path, body, status, code, message) => {
     expect(await post(path, body)).toEqual({ status, json: { error: message, code, message, details: [] } });
   });
 
-  test("with a large answer is whole", async () => {
+  test("returns a large response in full", async () => {
     const value = base64("x".repeat(12_000));
     const keys = Array.from({ length: 100 }, (_, i) => base64(`large/${100 + i}`));
     await post("/v3/kv/txn", { success: keys.map((key) => ({ request_put: { key, value } })) });
@@ -71,7 +71,7 @@ describe("a call", () => {
     expect(json).toMatchObject({ count: "100", header: { revision: expect.any(String) } });
   });
 
-  test("of a page that the member does not expect is refused", async () => {
+  test("from an origin that is not allowed is rejected", async () => {
     const response = await fetch(`${url}/v3/kv/put`, {
       method: "POST",
       body: "{}",
@@ -89,7 +89,7 @@ test("/version has whole numbers, as Patroni and Python's clients need", async (
 });
 
 describe("a stream", () => {
-  test("of events goes on after the end of the request", async () => {
+  test("of events continues after the request body ends", async () => {
     const watch = lines("/v3/watch", { create_request: { key: base64("watched") } });
     expect((await watch.next()).value.result).toMatchObject({ created: true });
     await post("/v3/kv/put", { key: base64("watched"), value: base64("1") });
@@ -97,7 +97,7 @@ describe("a stream", () => {
     await watch.return(undefined);
   });
 
-  test("of events ends when its only watcher has", async () => {
+  test("of events closes when its only watcher is cancelled", async () => {
     const { json } = await post("/v3/kv/put", { key: base64("old") });
     const { revision } = json.header as Record<string, string>;
     await post("/v3/kv/compaction", { revision });
@@ -111,7 +111,7 @@ describe("a stream", () => {
     ]);
   });
 
-  test("of events goes on for its other watchers after a compacted one is cancelled", async () => {
+  test("of events continues for its other watchers after a compacted one is cancelled", async () => {
     const { json } = await post("/v3/kv/put", { key: base64("older") });
     const { revision } = json.header as Record<string, string>;
     await post("/v3/kv/compaction", { revision });
@@ -133,7 +133,7 @@ describe("a stream", () => {
     asked.destroy();
   });
 
-  test("of renewals answers, then ends", async () => {
+  test("of keep-alives responds, then closes", async () => {
     await post("/v3/lease/grant", { TTL: 30, ID: 77 });
     const said = [];
     for await (const { result } of lines("/v3/lease/keepalive", { ID: 77 })) said.push(result);

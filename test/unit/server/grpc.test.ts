@@ -1,4 +1,4 @@
-/** Each service of etcd's on a real member, asked by clients that know nothing of quorate. */
+/** The gRPC server: each etcd service on a real member, called by clients that know nothing of quorate. */
 import { createHash } from "node:crypto";
 import type { CallOptions } from "@grpc/grpc-js";
 import { Etcd3 } from "etcd3";
@@ -29,7 +29,7 @@ describe("keys", () => {
     });
   });
 
-  test("that are refused have etcd's code and text", async () => {
+  test("are rejected with etcd's code and message", async () => {
     await expect(put({})).rejects.toMatchObject({ code: 3, details: "etcdserver: key is not provided" });
     await expect(range({ key: bytes("a"), revision: 1e9 })).rejects.toMatchObject({
       code: 11,
@@ -38,7 +38,7 @@ describe("keys", () => {
   });
 });
 
-/** The next messages of a stream that goes on. */
+/** The next `count` messages of an open stream. */
 async function take(stream: Stream, count: number): Promise<Json[]> {
   const taken: Json[] = [];
   const messages = stream[Symbol.asyncIterator]();
@@ -50,14 +50,14 @@ async function take(stream: Stream, count: number): Promise<Json[]> {
   return taken;
 }
 
-/** All of a stream up to its end. Rejects with its error. */
+/** All messages of a stream, up to its end. Rejects with the stream's error. */
 async function all(stream: Stream): Promise<Json[]> {
   const taken: Json[] = [];
   for await (const message of stream) taken.push(message);
   return taken;
 }
 
-test("a large range is one answer", async () => {
+test("a large range is one response", async () => {
   const value = bytes("x".repeat(3_000));
   const keys = Array.from({ length: 400 }, (_, i) => bytes(`large/${100 + i}`));
   for (let at = 0; at < keys.length; at += 100) {
@@ -70,7 +70,7 @@ test("a large range is one answer", async () => {
   expect(count).toBe("400");
 });
 
-describe("a range in parts", () => {
+describe("RangeStream", () => {
   const inChunks = async (request: Json): Promise<Json[]> => {
     const stream = client.stream(`${KV}/RangeStream`, ["RangeRequest", "RangeStreamResponse"]);
     stream.write(request);
@@ -78,7 +78,7 @@ describe("a range in parts", () => {
     return (await all(stream)).map(({ range_response }) => range_response as Json);
   };
 
-  test("is the same range", async () => {
+  test("returns the same as Range", async () => {
     for (let i = 0; i < 35; i++) await put({ key: bytes(`part/${i}`), value: bytes("x") });
     for (const limit of [0, 5, 10, 25, 34, 35, 40]) {
       const request = { key: bytes("part/"), range_end: bytes("part0"), limit };
@@ -90,7 +90,7 @@ describe("a range in parts", () => {
     }
   });
 
-  test("sorted by a target without an order, has every key once", async () => {
+  test("returns every key once if sorted by a target without an order", async () => {
     for (let i = 0; i < 35; i++) await put({ key: bytes(`sorted/${i}`), value: bytes(String(99 - i)) });
     const request = { key: bytes("sorted/"), range_end: bytes("sorted0"), sort_target: 4 };
     const parts = await inChunks(request);
@@ -98,7 +98,7 @@ describe("a range in parts", () => {
     expect(parts.at(-1)).toMatchObject({ count: "35" });
   });
 
-  test("has no order of its own", async () => {
+  test("does not support a custom sort order", async () => {
     for (const order of [{ sort_order: 2 }, { sort_order: 1, sort_target: 4 }])
       await expect(inChunks({ key: bytes("a"), ...order })).rejects.toMatchObject({ code: 12 });
   });
@@ -108,7 +108,7 @@ describe("watches", () => {
   const open = (headers = {}): Stream =>
     client.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"], headers);
 
-  test("are many on a stream, under ids that the client chooses or not", async () => {
+  test("share a stream, with ids chosen by the client or the server", async () => {
     const stream = open();
     stream.write({ create_request: { key: bytes("m/1"), watch_id: 7 } });
     stream.write({ create_request: { key: bytes("m/2"), filters: [0], prev_kv: true } });
@@ -131,7 +131,7 @@ describe("watches", () => {
     stream.cancel();
   });
 
-  test("of a large revision come in parts if they may", async () => {
+  test("fragment a large revision if the client allows it", async () => {
     const value = bytes("x".repeat(30_000));
     const success = Array.from({ length: 20 }, (_, i) => ({ request_put: { key: bytes(`f/${i}`), value } }));
     const whole = open();
@@ -165,7 +165,7 @@ describe("leases", () => {
       hasleader: "true",
     });
 
-  test("are renewed in order on a stream, which ends after the last answer", async () => {
+  test("are renewed in order on a stream, which closes after the last response", async () => {
     await lease("LeaseGrant", { TTL: 20, ID: 101 });
     await lease("LeaseGrant", { TTL: 30, ID: 102 });
     const stream = keepAlive();
@@ -180,7 +180,7 @@ describe("leases", () => {
     ]);
   });
 
-  test("tell their time and their keys", async () => {
+  test("report their TTL and their keys", async () => {
     const { ID } = await lease("LeaseGrant", { TTL: 60 });
     await put({ key: bytes("leased"), lease: ID });
     expect(await lease("LeaseTimeToLive", { ID, keys: true })).toMatchObject({
@@ -197,20 +197,20 @@ describe("the cluster and its members", () => {
   const ask = (path: string, names: readonly [string, string], request: Json = {}): Promise<Json> =>
     client.call(`/etcdserverpb.${path}`, names, request);
 
-  test("are listed under addresses of HTTP, at which they answer", async () => {
+  test("are listed with HTTP URLs that respond", async () => {
     const { members } = await ask("Cluster/MemberList", ["MemberListRequest", "MembersResponse"]);
     const [{ clientURLs: urls }] = members as [{ readonly clientURLs: readonly string[] }];
     expect(urls).toEqual([member.clientUrl!.replace("ws:", "http:")]);
     expect((await fetch(`${urls[0]}/health`)).status).toBe(200);
   });
 
-  test("tell a release that clients can read", async () => {
+  test("report a version that clients can parse", async () => {
     const status = await ask("Maintenance/Status", ["StatusRequest", "StatusResponse"]);
     expect(status).toMatchObject({ version: expect.stringMatching(/^3\.7\.\d+$/), leader: String(member.id) });
     expect(Number(status.dbSize)).toBeGreaterThan(0);
   });
 
-  test("hash what they hold, raise alarms and release them", async () => {
+  test("hash their data, and raise and disarm alarms", async () => {
     const { hash } = await ask("Maintenance/HashKV", ["HashKVRequest", "HashKVResponse"]);
     expect(await ask("Maintenance/Hash", ["Empty", "HashResponse"])).toMatchObject({ hash });
     const alarm = { memberID: "5", alarm: "NOSPACE" };
@@ -224,7 +224,7 @@ describe("the cluster and its members", () => {
     expect((await ask("Maintenance/Alarm", ["AlarmRequest", "AlarmResponse"])).alarms).toBeUndefined();
   });
 
-  test("refuse what there is not", async () => {
+  test("reject unsupported calls", async () => {
     const names = ["Empty", "Empty"] as const;
     await expect(ask("Maintenance/Downgrade", names)).rejects.toMatchObject({ code: 12 });
     await expect(ask("Auth/Authenticate", ["AuthenticateRequest", "Empty"], { name: "root" })).rejects.toMatchObject({
@@ -238,7 +238,7 @@ describe("the cluster and its members", () => {
     });
   });
 
-  test("give a snapshot that etcdctl takes for whole, and quorate for its own", async () => {
+  test("send a snapshot that both etcdctl and quorate accept", async () => {
     const stream = client.stream("/etcdserverpb.Maintenance/Snapshot", ["Empty", "SnapshotResponse"]);
     stream.write({});
     stream.end();
@@ -260,7 +260,7 @@ describe("locks and elections", () => {
   const unlock = ({ key }: Json): Promise<Json> =>
     client.call("/v3lockpb.Lock/Unlock", ["UnlockRequest", "HeaderResponse"], { key });
 
-  test("are handed on in order", async () => {
+  test("are acquired in order", async () => {
     const first = await lock("l");
     const next = lock("l");
     await unlock(first);
@@ -271,7 +271,7 @@ describe("locks and elections", () => {
     const first = await lock("given-up");
     await expect(lock("given-up", { deadline: Date.now() + 200 })).rejects.toMatchObject({ code: 4 });
     await unlock(first);
-    // Its place would be held for a minute, by the lease that the member granted for it.
+    // Otherwise the lease that the member granted would hold its queue position for a minute.
     await lock("given-up", { deadline: Date.now() + 30_000 });
   });
 
@@ -293,7 +293,7 @@ describe("locks and elections", () => {
   });
 });
 
-test("probes hear that the member serves", async () => {
+test("the gRPC health check reports SERVING", async () => {
   const names = ["HealthCheckRequest", "HealthCheckResponse"] as const;
   expect(await client.call("/grpc.health.v1.Health/Check", names)).toEqual({ status: "SERVING" });
   await expect(client.call("/grpc.health.v1.Health/Check", names, { service: "x" })).rejects.toMatchObject({ code: 5 });
@@ -303,7 +303,7 @@ test("probes hear that the member serves", async () => {
   watch.cancel();
 });
 
-test("npm etcd3", async () => {
+test("works with npm etcd3", async () => {
   const etcd = new Etcd3({ hosts: new URL(member.clientUrl!).host });
   await etcd.put("b").value("2");
   expect(await etcd.get("b").string()).toBe("2");

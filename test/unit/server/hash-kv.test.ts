@@ -1,4 +1,4 @@
-/** What a hash of the whole history costs a member, and that it is the same hash. */
+/** The cost of hashing the whole history, and that the hash is stable. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
@@ -6,7 +6,7 @@ import type { PutRequest } from "../../../src/protocol/requests.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 
-test("a hash reads the records that are on disk in bulk, those in memory there, and is as before a restart", async () => {
+test("a hash reads flushed records in bulk and unflushed ones from memory, and is the same after a restart", async () => {
   const world = new SimulatedWorld({ seed: 5 });
   const host = world.host("n1");
   let lookUps = 0;

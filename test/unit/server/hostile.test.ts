@@ -1,6 +1,6 @@
 /**
- * One caller of a real member does what no client should, and another works beside it on a connection of its own. Each test ends with a
- * write by the other one, and with the event of that write on a watch that was opened before all of them.
+ * One caller of a real member misbehaves, while another works on its own connection. Each test ends with a write by the
+ * other caller, and expects its event on a watch that was opened before all tests.
  */
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
@@ -11,7 +11,7 @@ import { openNode } from "../../support/node.ts";
 
 const KEY = Buffer.from("beat").toString("base64");
 const CANCEL = 8;
-/** Of a window. */
+/** The largest HTTP/2 flow control window. */
 const LARGEST = 2 ** 31 - 1;
 
 const member = await openNode({}, afterAll);
@@ -39,7 +39,7 @@ function open(...first: readonly Uint8Array[]): Socket {
   return socket;
 }
 
-/** Everything that the member says until it ends the connection. */
+/** Everything that the member sends until it closes the connection. */
 async function told(socket: Socket): Promise<string> {
   let text = "";
   socket.setEncoding("latin1").on("data", (chunk: string) => {
@@ -58,7 +58,7 @@ function frame(type: number, flags: number, id: number, payload: Uint8Array): Ui
   return whole;
 }
 
-/** The headers of a call over gRPC, nothing of them packed. */
+/** The headers of a gRPC call, uncompressed. */
 function call(id: number, path: string, flags = 0): Uint8Array {
   const field = (name: readonly number[], value: string): number[] => [...name, value.length, ...Buffer.from(value)];
   const fields = [0x83, 0x86, ...field([0x04], path), ...field([0x0f, 16], "application/grpc")];
@@ -68,7 +68,7 @@ function call(id: number, path: string, flags = 0): Uint8Array {
 const times = (count: number, make: (i: number) => Uint8Array): Uint8Array =>
   Buffer.concat(Array.from({ length: count }, (_, i) => make(i)));
 
-test("thousands of calls, each cancelled at once, cost that connection at the most", async () => {
+test("thousands of immediately cancelled calls affect at most their own connection", async () => {
   const calls = times(10_001, (i) =>
     Buffer.concat([call(2 * i + 1, "/etcdserverpb.Watch/Watch"), frameOf(TYPE.reset, 0, 2 * i + 1, CANCEL)]),
   );
@@ -93,11 +93,11 @@ test.each<[string, () => readonly Uint8Array[], string]>([
   ],
   ["a head without an end over HTTP/1.1", () => [Buffer.from(`GET / HTTP/1.1\r\na: ${"a".repeat(20_000)}`)], "431"],
   ["a protocol that is none", () => [Buffer.from("\0\x01\x02\x03 and so on\r\n\r\n")], "400"],
-])("%s costs that connection", async (_what, bytes, reason) => {
+])("%s closes only that connection", async (_what, bytes, reason) => {
   expect(await told(open(...bytes()))).toContain(reason);
 });
 
-/** A range over a connection of its own, as well as Node's client can: gRPC's status, and how much came. */
+/** Sends a range on a new connection with Node's client. Returns the gRPC status and the bytes received. */
 async function range(message: readonly number[]): Promise<{ readonly status: unknown; readonly bytes: number }> {
   const session = connectHttp2(`http://127.0.0.1:${port}`, { settings: { initialWindowSize: LARGEST } });
   session.once("connect", () => session.setLocalWindowSize(LARGEST));
@@ -123,18 +123,18 @@ test.each<[string, readonly number[], string]>([
   ["a message that is longer than any may be", [0, 0xff, 0xff, 0xff, 0xff], "8"],
   ["half a message", [0, 0, 0, 0, 9, 1], "13"],
   ["a field that is longer than its message", [0, 0, 0, 0, 2, 0x0a, 0x7f], "3"],
-])("%s costs its call", async (_what, message, status) => {
+])("%s fails only its call", async (_what, message, status) => {
   expect(await range(message)).toEqual({ status, bytes: 0 });
 });
 
-test("a caller that is gone in the middle of a message costs nothing", async () => {
+test("a caller that disconnects in mid-message has no effect", async () => {
   const half = frame(TYPE.data, 0, 1, Uint8Array.of(0, 0, 1, 0, 0, 9));
   const socket = open(GREETING, call(1, "/etcdserverpb.KV/Put"), half);
   await new Promise((resolve) => socket.once("data", resolve));
   socket.resetAndDestroy();
 });
 
-test("a list of 100 MB arrives while another caller has asked for it and does not read", async () => {
+test("a list of 100 MB arrives while another caller has requested it and does not read", async () => {
   const value = new Uint8Array(1 << 20);
   const client = member.client();
   for (let i = 0; i < 100; i++) await client.put(`large/${i}`, value);

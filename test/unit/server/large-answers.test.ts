@@ -1,4 +1,7 @@
-/** Many long values behind short ones: they are read in pages, and a single answer with all of them is refused by name. */
+/**
+ * Many large values after small ones. They can be read in pages, but a single response with all of them is rejected
+ * with a specific error.
+ */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { connect, op } from "../../../src/index.ts";
@@ -26,13 +29,13 @@ beforeAll(async () => {
   for (let i = 0; i < LONG; i++) await own.put(`b/${i}`, VALUE);
 });
 
-test("a list asks for no more than it can hold", async () => {
+test("a list requests no more than it can hold", async () => {
   let count = 0;
   for await (const _ of client.list("")) count += 1;
   expect(count).toBe(SHORT + LONG);
 });
 
-test("an answer that is too large is an error, and the connection goes on", async () => {
+test("an oversized response is an error, and the connection stays open", async () => {
   const warnings = new Set<string>();
   const warn = (_: unknown, message: string): void => void warnings.add(message);
   await using reader = await connect({ endpoints: [node.clientUrl!], log: { ...silent, warn } });
@@ -71,7 +74,7 @@ test("quorate's client gets the same errors over gRPC, and can read everything i
   expect(await client.getText("c")).toBe("written");
 });
 
-test("a deletion with such a result is done, and says so", async () => {
+test("a delete with an oversized result is applied, and its error says so", async () => {
   const deleting = client.delete("b/", { prefix: true, prevKv: true });
   await expect(deleting).rejects.toMatchObject({ code: "RESULT_TOO_LARGE", outcome: "applied" });
   expect((await client.get("b/", { prefix: true, countOnly: true })).count).toBe(0);

@@ -20,7 +20,7 @@ for (const [id, ttl] of [
 }
 for (const key of ["app/a", "b"]) await client.put(key, "", { lease: leaseId(3n) });
 
-test("leases come by id, page by page, or those that end first", async () => {
+test("lists leases by id in pages, or by earliest expiry", async () => {
   const { leases, more } = await client.lease.details();
   expect(leases.map(({ id, grantedTtl, keys }) => [id, grantedTtl, keys])).toEqual([
     [3n, 900, 2],
@@ -40,7 +40,7 @@ test("leases come by id, page by page, or those that end first", async () => {
   await expect(ids({ by: "expiry", startAfter: leaseId(5n) })).rejects.toMatchObject({ code: "INVALID_REQUEST" });
 });
 
-test("an answer stays small when keys are long, and the next page has the rest", async () => {
+test("a response stays small when keys are long, and the next page has the rest", async () => {
   const other = await Node.open();
   const long = other.client();
   const ids = [1n, 2n, 3n].map(leaseId);
@@ -55,13 +55,13 @@ test("an answer stays small when keys are long, and the next page has the rest",
   await other.close();
 });
 
-test("a namespace learns of no key outside", async () => {
+test("a namespace sees no key outside it", async () => {
   const { leases } = await client.namespace("none/").lease.details();
   expect(leases[0]).toMatchObject({ keys: 2 });
   expect(leases[0]!.key).toBeUndefined();
 });
 
-test("in a cluster the leader answers, whichever member is asked, also with more leases than one turn looks at", async () => {
+test("the leader serves requests to any member, even with more leases than one iteration scans", async () => {
   const cluster = new Cluster();
   const { world } = cluster;
   await cluster.open({});
@@ -84,7 +84,7 @@ test("in a cluster the leader answers, whichever member is asked, also with more
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
 });
 
-test("a follower tells the leader who asks, whatever the request says", async () => {
+test("a follower forwards the caller's real identity, whatever the request claims", async () => {
   const cluster = new Cluster();
   const { world } = cluster;
   await cluster.open({});

@@ -1,4 +1,4 @@
-/** The keeper of leases against a machine, with leadership, reads and proposals in the test's hand. */
+/** Lease expiry against a state machine. The test controls leadership, reads and proposals. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -25,12 +25,12 @@ class Rig {
   readonly member = new Member();
   readonly proposed: Proposed[] = [];
   readonly reads: Deferred<void>[] = [];
-  /** While set, reads end at once. */
+  /** While set, reads complete at once. */
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
   readonly keeper: LeaseExpirer;
   readonly sent: bigint[] = [];
-  /** Milliseconds for which the process stood still. */
+  /** Milliseconds for which the process was paused. */
   stalledMs = 0;
 
   constructor() {
@@ -85,7 +85,7 @@ class Rig {
     for (let i = 0; i < count; i++) this.member.apply({ kind: "leaseGrant", id: leaseId(BigInt(100 + i)), ttl });
   }
 
-  /** The machine applies it, and whoever proposed it hears. */
+  /** Applies a proposal to the state machine, and resolves it. */
   apply({ command, settled }: Proposed): void {
     settled.resolve(this.member.apply(command));
   }
@@ -100,7 +100,7 @@ class Rig {
 }
 
 describe("expiry", () => {
-  test("only by a leader that has applied an entry of its term, a TTL after that", async () => {
+  test("starts a TTL after the leader has applied an entry of its term", async () => {
     const rig = new Rig();
     rig.soft = { role: "leader", term: term(2), leader: SELF };
     rig.grant(1);
@@ -117,7 +117,7 @@ describe("expiry", () => {
     ]);
   });
 
-  test("is proposed again where it certainly did not happen, and not where it may", async () => {
+  test("retries a rejected revoke, but not one with an unknown outcome", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(2);
@@ -125,14 +125,14 @@ describe("expiry", () => {
     expect(rig.proposed.length).toBe(2);
     rig.proposed[0]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
     rig.proposed[1]!.settled.reject(new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
-    // Not at once: it would be refused again.
+    // No immediate retry, since it would be rejected again.
     await rig.run(1);
     expect(rig.proposed.length).toBe(2);
     await rig.run(1_000);
     expect(rig.proposed.slice(2).map(({ command }) => command)).toEqual([rig.proposed[0]!.command]);
   });
 
-  test("keeps a bounded number under way, and goes on as they are through", async () => {
+  test("bounds the revokes in flight, and continues as they complete", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(600);
@@ -146,7 +146,7 @@ describe("expiry", () => {
     expect(rig.member.machine.lessor.size).toBe(0);
   });
 
-  test("after a stall waits for proof of leadership, and then for what was renewed meanwhile", async () => {
+  test("after a pause, first confirms leadership and handles pending keep-alives", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1, 5);
@@ -155,7 +155,7 @@ describe("expiry", () => {
     rig.stalledMs = 60_000;
     await rig.run(300);
     expect([rig.proposed.length, rig.reads.length]).toEqual([0, 1]);
-    // The keep-alive that had waited in the socket comes first.
+    // The keep-alive that waited in the socket is handled first.
     const alive = rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
     await rig.run(0);
     for (const read of rig.reads) read.resolve();
@@ -166,12 +166,12 @@ describe("expiry", () => {
     expect(rig.proposed.length).toBe(1);
   });
 
-  test("nothing is proposed by one that leads no more", async () => {
+  test("proposes nothing after losing leadership", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
-    // Even before it is told so.
+    // Even before it is notified.
     await rig.run(10_000);
     rig.keeper.onRoleChange();
     await rig.run(10_000);
@@ -180,7 +180,7 @@ describe("expiry", () => {
 });
 
 describe("keep-alive", () => {
-  test("is not acknowledged where the round was answered by another leader", async () => {
+  test("is not acknowledged if another leader confirmed the read index", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1);
@@ -193,7 +193,7 @@ describe("keep-alive", () => {
     expect(await alive).toMatchObject({ code: "NOT_LEADER" });
   });
 
-  test("nor where this member leads again, in another term", async () => {
+  test("is not acknowledged if this member leads again in another term", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1);
@@ -205,7 +205,7 @@ describe("keep-alive", () => {
     expect(await alive).toMatchObject({ code: "NOT_LEADER" });
   });
 
-  test("waits for its round, which begins after it arrived", async () => {
+  test("waits for a read index round that starts after its arrival", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1);
@@ -221,7 +221,7 @@ describe("keep-alive", () => {
     expect(answer).toEqual({ kind: "leaseKeepAlive", id: leaseId(100n), ttl: 5 });
   });
 
-  test("of a lease under revocation ends with it; where that is lost, renews", async () => {
+  test("waits for a pending revoke, and renews the lease if the revoke is lost", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(2);
@@ -236,7 +236,7 @@ describe("keep-alive", () => {
     expect(results).toMatchObject([{ ttl: 0 }, { ttl: 5 }]);
   });
 
-  test("of one under revocation has its time too", async () => {
+  test("times out while it waits for a pending revoke", async () => {
     const rig = new Rig();
     rig.keeper.onRoleChange();
     rig.grant(1);
@@ -245,7 +245,7 @@ describe("keep-alive", () => {
     expect(await rig.caught(asked)).toMatchObject({ code: "TIMEOUT", outcome: "rejected" });
   });
 
-  test("without a leader is asked again until its time is over", async () => {
+  test("is retried until its deadline while there is no leader", async () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
     const begun = rig.world.clock.now();
@@ -259,7 +259,7 @@ describe("keep-alive", () => {
     expect(new Set(rig.sent)).toEqual(new Set([2n]));
   });
 
-  test("ends when the member stops", async () => {
+  test("fails when the member stops", async () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
     const ended = rig.caught(rig.keeper.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
@@ -272,7 +272,8 @@ describe("keep-alive", () => {
 describe("grant", () => {
   test("chooses a positive id that is free, and raises the TTL to the minimum", () => {
     const rig = new Rig();
-    // The first draws have the top bit of each byte set: the highest is left out, so that the id is positive.
+    // The first random draws have the top bit of each byte set. The highest byte is omitted, so that the id is
+    // positive.
     const taken = leaseId(0x0080_8080_8080_8080n);
     rig.member.apply({ kind: "leaseGrant", id: taken, ttl: 5 });
     const { id, ttl } = rig.keeper.grantCommand({ kind: "leaseGrant", ttl: -5 });
@@ -287,7 +288,7 @@ describe("grant", () => {
   });
 
   test.each([["a TTL too large", { ttl: 9_000_000_001 }, "LEASE_TTL_TOO_LARGE"]])(
-    "refuses %s",
+    "rejects %s",
     (_name, request, code) => {
       const rig = new Rig();
       expect(() => rig.keeper.grantCommand({ kind: "leaseGrant", ...request })).toThrow(

@@ -13,7 +13,7 @@ async function names(of: Pick<Client, "children"> | ClientView, prefix: string, 
   return entries.map(({ key, isFolder, count }) => `${decodeUtf8(key)}${isFolder ? ` ${count}` : ""}`);
 }
 
-test("a level has folders and keys, in the order of their bytes", async () => {
+test("children lists folders and keys in byte order", async () => {
   expect(await names(client, "")).toEqual(["app", "app/ 4", "other/ 1", "z"]);
   expect(await names(client, "app/")).toEqual(["app/", "app/a/ 2", "app/b"]);
   expect(await names(client, "", "/a/")).toEqual(["app", "app/", "app/a/ 2", "app/b", "other/secret", "z"]);
@@ -30,7 +30,7 @@ test("a namespace shows only its own keys, without the prefix, page by page", as
   ]);
 });
 
-test("the store as it was has its own tree", async () => {
+test("children reads at a past revision", async () => {
   const { header } = await client.put("gone/1", "");
   await client.delete("gone/1");
   const at = async (revision?: number): Promise<number> =>
@@ -38,7 +38,7 @@ test("the store as it was has its own tree", async () => {
   expect([await at(header.revision), await at()]).toEqual([1, 0]);
 });
 
-test("a user sees only names that he may read", async () => {
+test("a user sees only the names that they may read", async () => {
   const root = await Node.open();
   const own = root.client();
   for (const key of ["app/a/1", "app/a/2", "app/b/1", "secret/1"]) await own.put(key, "");

@@ -53,7 +53,7 @@ test("names and passwords are limited in length", async () => {
   expect([await user(1_024, 72), await role(1_024)]).toEqual(["done", "done"]);
 });
 
-test("a role has a limited number of permissions, and a user of roles", async () => {
+test("permissions per role and roles per user are limited", async () => {
   // Loaded as after a restart, because 4,096 single grants take seconds.
   const { machine } = new Member();
   const names = Array.from({ length: 4_096 }, (_, i) => `${i}`);

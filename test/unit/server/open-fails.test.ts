@@ -1,4 +1,4 @@
-/** A member whose opening fails, at whatever step, leaves nothing open: no timer, no listener, no database, no file. */
+/** A member whose startup fails at any step leaks no timer, listener, database or file. */
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Clock, Timer } from "../../../src/platform/clock.ts";
@@ -11,7 +11,7 @@ import type { Network } from "../../../src/transport/network.ts";
 import { FastClock } from "../../support/clock.ts";
 import { seededRandom } from "../../support/random.ts";
 
-/** Counts what is open, and fails the call with the given number. */
+/** Tracks open resources, and fails the call with the given number. */
 class Opened {
   readonly #what = new Map<object, string>();
   readonly #failing: number;
@@ -145,7 +145,7 @@ function countedNetwork(network: Network, opened: Opened): Network {
   };
 }
 
-/** Opens a member twice in the same place, the first time with a failure; what each left behind. */
+/** Opens a member twice in the same directory, the first time with a failure. Returns the leaked resources. */
 async function attempt(failing: number): Promise<{ readonly failed: boolean; readonly left: readonly string[] }> {
   const clock = new FastClock();
   const random = seededRandom(1);
@@ -174,7 +174,7 @@ async function attempt(failing: number): Promise<{ readonly failed: boolean; rea
   return { failed, left: [...first.names, ...second.names, ...(refused ? ["something in the way"] : [])] };
 }
 
-test("whichever step of the opening fails, nothing is left, and the next opening succeeds", async () => {
+test("a failure at any startup step leaks nothing, and the next startup succeeds", async () => {
   let failures = 0;
   for (let failing = 1; ; failing++) {
     const { failed, left } = await attempt(failing);

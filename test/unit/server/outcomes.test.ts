@@ -4,7 +4,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
-test("a write that was rejected before it was handed over is not handed over afterwards", async () => {
+test("a write that was rejected before it was proposed is not proposed afterwards", async () => {
   const world = new SimulatedWorld({ seed: 3 });
   const boot = world.host("n1").boot();
   const { clock } = boot;
@@ -14,7 +14,7 @@ test("a write that was rejected before it was handed over is not handed over aft
     wallNow: () => clock.wallNow(),
     after: (ms: number, callback: () => void) => clock.after(ms, callback),
     every: (ms: number, callback: () => void) => clock.every(ms, callback),
-    // A loop so busy that timers run before what was put off.
+    // An event loop so busy that timers run before deferred callbacks.
     defer: (callback: () => void) => void (busyMs === 0 ? clock.defer(callback) : clock.after(busyMs, callback)),
   };
   const server = await world.settle(
@@ -24,9 +24,9 @@ test("a write that was rejected before it was handed over is not handed over aft
   busyMs = 500;
   const rejected: string[] = [];
   for (let i = 0; i < 60; i++) {
-    // At every distance from the tick that looks at deadlines.
+    // Try every offset from the tick that checks deadlines.
     await world.runFor(7);
-    // A write alone would be handed over at once. After a read, it waits for the end of the turn.
+    // A lone write would be proposed at once. After a read, it waits for the end of the event loop iteration.
     server.handle({ kind: "range", key: encodeUtf8("k") }, { timeoutMs: 5_000 }).catch(() => {});
     const put = { kind: "put", key: encodeUtf8(`k${i}`), value: encodeUtf8("1") } as const;
     server.handle(put, { timeoutMs: 1 }).catch((error: unknown) => {

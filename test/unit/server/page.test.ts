@@ -1,4 +1,7 @@
-/** The door of the member's web page, asked as browsers ask. What the page itself does is in test/e2e/browser/page.test.ts. */
+/**
+ * The listener of the member's web UI, called as browsers do. The web UI itself is tested in
+ * test/e2e/browser/page.test.ts.
+ */
 import { request } from "node:http";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
@@ -15,7 +18,7 @@ async function open(options: NodeOptions = {}): Promise<{ readonly node: Node; r
 
 const SOCKET = { connection: "Upgrade", upgrade: "websocket", "sec-websocket-version": "13" };
 
-/** The path leaves as it stands here: a URL would be tidied up. */
+/** Sends the path verbatim. A URL would be normalized. */
 function ask(host: string, path: string, headers: Readonly<Record<string, string>> = {}) {
   return new Promise<{ readonly status: number; readonly headers: Record<string, unknown>; readonly body: Buffer }>(
     (resolve, reject) => {
@@ -39,38 +42,38 @@ function ask(host: string, path: string, headers: Readonly<Record<string, string
 const socket = async (host: string, path: string, headers: Readonly<Record<string, string>> = {}): Promise<number> =>
   (await ask(host, path, { ...SOCKET, "sec-websocket-key": "AAAAAAAAAAAAAAAAAAAAAA==", ...headers })).status;
 
-test("the page's own origin opens its socket, and no other one", async () => {
+test("only the web UI's own origin may open its socket", async () => {
   const { host } = await open();
   const port = host.split(":")[1]!;
   const origin = `http://${host}`;
   expect(await socket(host, "/ui/socket", { origin })).toBe(101);
-  // Elsewhere nothing has changed: the own origin is as foreign as any other.
+  // On other paths, the member's own origin is treated like any foreign one.
   expect(await socket(host, "/", { origin })).toBe(403);
   expect(await socket(host, "/ui/socket", { origin: "http://stranger.example" })).toBe(403);
-  // Another program on the same machine has another port.
+  // Another application on the same machine has another port.
   expect(await socket(host, "/ui/socket", { origin: "http://127.0.0.1:1" })).toBe(403);
   expect(await socket(host, "/ui/socket", { origin: `https://${host}` })).toBe(403);
-  // The stranger's own name leads to this member, so that name and origin agree.
+  // DNS rebinding: the attacker's hostname resolves to this member, so that host and origin match.
   const rebound = `stranger.example:${port}`;
   expect(await socket(host, "/ui/socket", { host: rebound, origin: `http://${rebound}` })).toBe(403);
   expect((await ask(host, "/ui/", { host: rebound })).status).toBe(403);
 });
 
-test("metrics are for the member's own names, and not for a stranger's that leads to it", async () => {
+test("serves metrics under the member's own hostnames, but not under a rebound one", async () => {
   const [port, advertiseClientUrl] = [await freeBlock(1), "ws://n1.example.org:7400"];
   const listenClientUrl = `ws://0.0.0.0:${port}`;
   await open({ listenClientUrl, advertiseClientUrl, insecure: true, allowedOrigins: ["http://ops"] });
   const statusOf = async (path: string, host: string): Promise<number> =>
     (await ask(`127.0.0.1:${port}`, path, { host })).status;
   expect(await statusOf("/metrics", "stranger.example:7400")).toBe(403);
-  // Load balancers ask for it under any name, and it has no figures.
+  // Load balancers call it under any hostname, and it exposes no metrics.
   expect(await statusOf("/health", "stranger.example:7400")).toBe(200);
   for (const host of ["N1.example.org:7400", "192.0.2.1:7400", "[2001:db8::1]:7400", "localhost", "ops:7400"]) {
     expect(`${host} ${await statusOf("/metrics", host)}`).toBe(`${host} 200`);
   }
 });
 
-test("a page behind a proxy needs its origin in the list", async () => {
+test("the web UI behind a proxy needs its origin in the allowlist", async () => {
   built();
   const { host } = await open({ allowedOrigins: ["https://ops.example.org"] });
   expect((await ask(host, "/ui/", { host: "ops.example.org" })).status).toBe(200);
@@ -78,7 +81,7 @@ test("a page behind a proxy needs its origin in the list", async () => {
   expect(await socket(host, "/ui/socket", { host: "n1:7400", origin: "https://ops.example.org" })).toBe(101);
 });
 
-test("the page is one file that may run only its own script, and stands in no frame", async () => {
+test("the web UI is one file that may run only its own script, and cannot be framed", async () => {
   built();
   const { host } = await open();
   const { status, headers, body } = await ask(host, "/ui/", { "accept-encoding": "gzip, deflate, br" });
@@ -94,12 +97,12 @@ test("the page is one file that may run only its own script, and stands in no fr
     ...{ "referrer-policy": "no-referrer", "cross-origin-opener-policy": "same-origin", "x-frame-options": "DENY" },
     ...{ "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" },
   });
-  // It loads nothing, so it has no address of anything.
+  // It loads nothing, so it contains no URLs.
   expect(gunzipSync(body).toString()).not.toMatch(/<(script|img|link|iframe)[^>]* (src|href)="(?!data:,")/);
   expect((await ask(host, "/ui")).headers.location).toBe("ui/");
 });
 
-test("callers that do not take gzip get the page as plain text", async () => {
+test("callers that do not accept gzip get the web UI uncompressed", async () => {
   built();
   const { host } = await open();
   const { body: compressed } = await ask(host, "/ui/", { "accept-encoding": "gzip" });
@@ -138,7 +141,7 @@ const ASKS: Readonly<Record<string, readonly [from: "status" | "read" | "edit" |
 };
 const MODES = ["status", "read", "edit"] as const;
 
-test.each(MODES)("mode %s is kept by the member, for each request", async (ui) => {
+test.each(MODES)("the member enforces mode %s on each request", async (ui) => {
   const { node } = await open({ ui });
   await using client = await connect({
     endpoints: `${node.clientUrl}/ui/socket`,
@@ -151,7 +154,7 @@ test.each(MODES)("mode %s is kept by the member, for each request", async (ui) =
   }
 });
 
-test("by default the page edits only where no other machine reaches the port", async () => {
+test("by default the web UI can edit only if the port is unreachable from other machines", async () => {
   built();
   const { host } = await open();
   expect((await ask(host, "/ui/")).headers["quorate-ui"]).toBe("edit");
@@ -159,11 +162,11 @@ test("by default the page edits only where no other machine reaches the port", a
   const { port } = new URL(node.clientUrl!);
   const address = `127.0.0.1:${port}`;
   expect((await ask(address, "/ui/")).headers["quorate-ui"]).toBe("read");
-  // There too, only names of members are known.
+  // Here too, only the hostnames of members are accepted.
   expect((await ask(address, "/ui/", { host: `stranger.example:${port}` })).status).toBe(403);
 });
 
-test("a proxy that forwards only /ui/ gives no other way in, however the path is written", async () => {
+test("a proxy that forwards only /ui/ exposes nothing else, however the path is written", async () => {
   const { host } = await open({ ui: "off" });
   expect(await socket(host, "/")).toBe(101);
   for (const path of [

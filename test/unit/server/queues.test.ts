@@ -1,4 +1,7 @@
-/** Lock and election services: one queue with the recipes, places given up in time, errors as etcd names them. */
+/**
+ * The lock and election services. They share one queue with `Mutex` and `Election`, release queue positions promptly,
+ * and return etcd's errors.
+ */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
@@ -34,7 +37,7 @@ async function grant(client: Client, ttl = 60): Promise<LeaseId> {
   return (await client.lease.grant(ttl)).id;
 }
 
-/** Returns once so many keys are there. */
+/** Returns once `count` keys exist. */
 async function standing(client: Client, prefix: string, count: number): Promise<readonly string[]> {
   for (;;) {
     const { kvs } = await client.get(prefix, { prefix: true, sort: { by: "create", order: "ascend" } });
@@ -43,7 +46,7 @@ async function standing(client: Client, prefix: string, count: number): Promise<
 }
 
 describe.each(WAYS)("the lock service, %s", (way) => {
-  test("answers with etcd's key; a second one waits for its turn; unlock gives it up", async () => {
+  test("returns etcd's key, queues a second caller, and releases on unlock", async () => {
     const { client } = await open(way);
     const [a, b] = [await grant(client), await grant(client)];
     const first = await services(client).lock("jobs", { lease: a });
@@ -58,7 +61,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     expect(header.revision).toBeGreaterThan(token);
   });
 
-  test("the same lease twice: the same key, at once, and the same token", async () => {
+  test("locking twice with one lease returns the same key and fencing token at once", async () => {
     const { client } = await open(way);
     const lease = await grant(client);
     const [once, twice] = [await services(client).lock("a", { lease }), await services(client).lock("a", { lease })];
@@ -75,7 +78,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
   test.each([
     ["is cancelled", (abort: AbortController) => abort.abort(), "CANCELLED"],
     ["has waited for its time", () => {}, "DEADLINE_EXCEEDED"],
-  ] as const)("a call that %s leaves no place behind, nor the lease that it was granted", async (_, end, code) => {
+  ] as const)("a call that %s leaves neither its queue key nor the lease that it was granted", async (_, end, code) => {
     const { client } = await open(way);
     const held = await services(client).lock("a", { lease: await grant(client) });
     const leases = (await client.lease.list()).leases.length;
@@ -91,7 +94,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     while ((await client.lease.list()).leases.length !== leases + 1);
   });
 
-  test("a client that goes leaves the queue with its connection", async () => {
+  test("a client that disconnects leaves the queue", async () => {
     const { node, client } = await open(way);
     await services(client).lock("a", { lease: await grant(client) });
     const other = await another(node, way);
@@ -102,7 +105,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     await standing(client, "a/", 1);
   });
 
-  test("a lease that ends while its lock waits ends the call, as etcd says it", async () => {
+  test("a waiting call fails with etcd's error when its lease is gone", async () => {
     const { client } = await open(way);
     await services(client).lock("a", { lease: await grant(client) });
     const lease = await grant(client);
@@ -112,7 +115,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     expect(await waiting).toMatchObject({ code: "SESSION_LOST", message: "mutex: session is expired" });
   });
 
-  test("stands in one queue with Mutex, whoever came first", async () => {
+  test("shares one queue with Mutex, in either order", async () => {
     const { client } = await open(way);
     await using session = await Session.open(client, { ttl: 60 });
     await using other = await Session.open(client, { ttl: 60 });
@@ -131,7 +134,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     expect(two.fencingToken).toBeDefined();
   });
 
-  test("what a later call of the same lease has taken over, an earlier one does not take away", async () => {
+  test("an earlier call does not release a key that a later call of the same lease has taken over", async () => {
     const { node, client } = await open(way);
     const [held, lease] = [await services(client).lock("a", { lease: await grant(client) }), await grant(client)];
     const abort = new AbortController();
@@ -147,7 +150,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
       (error: StoreError) => error.code,
     );
     expect(ended).toBe(mine);
-    // What the earlier one wrote at its end is applied: it held nothing.
+    // The earlier call's final write is applied by now, and released nothing.
     await client.put("x", "y");
     expect((await client.get(mine!)).count).toBe(1);
   });
@@ -186,7 +189,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
       "ELECTION_NO_LEADER",
       "election: no leader",
     ],
-  ] as const)("%s is refused by name, and nothing changes", async (_, act, code, message) => {
+  ] as const)("%s is rejected with a specific error, and nothing changes", async (_, act, code, message) => {
     const { client } = await open(way);
     const { header } = await client.get("x");
     const error = await failure(act(client));
@@ -195,14 +198,14 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     expect((await client.get("x")).header.revision).toBe(header.revision);
   });
 
-  test("to unlock what is not locked is no error, as in etcd", async () => {
+  test("unlocking an unlocked key is not an error, as in etcd", async () => {
     const { client } = await open(way);
     await services(client).unlock("a/77");
   });
 });
 
 describe.each(WAYS)("the election service, %s", (way) => {
-  test("campaign, proclaim, leader, resign; a stale leader is told, or ignored", async () => {
+  test("campaign, proclaim, leader, resign; a stale leader is rejected or ignored", async () => {
     const { client } = await open(way);
     const [a, b] = [await grant(client), await grant(client)];
     const { leader } = await services(client).campaign("e", "one", { lease: a });
@@ -222,7 +225,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
     expect((await services(client).leader("e")).kv.text()).toBe("two");
   });
 
-  test("who campaigns again under its lease only changes its value", async () => {
+  test("a second campaign with the same lease only changes the value", async () => {
     const { client } = await open(way);
     const lease = await grant(client);
     const { leader } = await services(client).campaign("e", "one", { lease });
@@ -231,7 +234,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
     expect((await services(client).leader("e")).kv.text()).toBe("two");
   });
 
-  test("stands in one election with Election, which goes on where the service has led", async () => {
+  test("shares one election with Election, which can resume the service's leadership", async () => {
     const { client } = await open(way);
     await using session = await Session.open(client, { ttl: 60 });
     await using other = await Session.open(client, { ttl: 60 });
@@ -249,7 +252,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
   });
 });
 
-test("an observer too many ends with that word, whenever its turn comes", async () => {
+test("an observer beyond the limit fails with TOO_MANY_REQUESTS", async () => {
   const queues = new Queues({
     clock: new VirtualClock(),
     requestTimeoutMs: 1_000,
@@ -264,12 +267,12 @@ test("an observer too many ends with that word, whenever its turn comes", async 
     });
   for (let i = 0; i < 16_384; i++) void observe();
   expect(await observe()).toBe("TOO_MANY_REQUESTS");
-  // It has left no trace.
+  // The rejected observer has left no state behind.
   expect(await observe()).toBe("TOO_MANY_REQUESTS");
 });
 
 describe("services of a cluster", () => {
-  /** Two calls with the same lease, at two followers. The second one gives up while its follower is cut off. */
+  /** Two calls with the same lease, at two followers. The second one gives up while its follower is partitioned. */
   async function cutOff(seed: number) {
     const stage = await Stage.open(seed);
     const { cluster, world } = stage;
@@ -304,7 +307,7 @@ describe("services of a cluster", () => {
     };
   }
 
-  test("a call that gives up at a member that was cut off leaves the lock that the lease has got before", async () => {
+  test("a call that gives up at a partitioned member keeps the lock that its lease acquired earlier", async () => {
     const { hold, begin, end, cut, heal, held, settle } = await cutOff(4_712);
     cut(false);
     const { result } = await hold();
@@ -318,7 +321,7 @@ describe("services of a cluster", () => {
   test.each([
     ["was lost", false],
     ["was applied", true],
-  ])("a call that gives up, and whose request %s, leaves the lock that a later call has got", async (_, isDeaf) => {
+  ])("a call that gives up, and whose request %s, keeps the lock that a later call acquired", async (_, isDeaf) => {
     const { hold, begin, end, cut, heal, held, settle } = await cutOff(4_713);
     cut(isDeaf);
     const given = begin();
@@ -330,7 +333,7 @@ describe("services of a cluster", () => {
     expect(result).toMatchObject({ token: await held() });
   });
 
-  test("a call that stops waiting ends the wait of the same lease at another member, which can wait again", async () => {
+  test("a call that gives up fails the same lease's wait at another member, which can retry", async () => {
     const stage = await Stage.open(4_714);
     const { client } = await stage.client();
     const [holder, lease] = [await stage.settle(grant(client, 600)), await stage.settle(grant(client, 600))];
@@ -351,7 +354,7 @@ describe("services of a cluster", () => {
     expect((await stage.settle(again)).result).toMatchObject({ kind: "lock" });
   });
 
-  test("a waiting lock outlives the change of leaders, and an observer on another member is told of the next one", async () => {
+  test("a waiting lock survives a leader change, and an observer on another member sees the next holder", async () => {
     const stage = await Stage.open(4_711);
     const [{ client: a }, { client: b }] = [await stage.client(), await stage.client()];
     const { cluster, world } = stage;
@@ -380,7 +383,7 @@ describe("services of a cluster", () => {
     );
     await stage.settle(services(a).resign(leader));
     const ended = await stage.settle(waiting);
-    // Its own member may have been the one that died: then the place is there still, and asking again takes it over.
+    // Its own member may be the one that died. Then the queue key still exists, and a retry takes it over.
     if (ended !== leases[1]) {
       const again = await stage.settle(services(b).campaign("e", "two", { lease: leases[1] }));
       expect(again.leader.lease).toBe(leases[1]);

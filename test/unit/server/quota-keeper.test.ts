@@ -1,4 +1,4 @@
-/** The quota of whole members: what is refused, who says so, and when it ends. */
+/** The storage quota on complete members: which requests are rejected, and when the alarm is raised and cleared. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
@@ -33,7 +33,7 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}, memor
     async refusal(request: Request, name = cluster.leader!): Promise<StoreError> {
       return failure(this.ask(request, name));
     },
-    /** Until one is refused; how many were not. */
+    /** Writes until a put is rejected. Returns the number of accepted puts. */
     async fill(name = cluster.leader!): Promise<number> {
       for (let i = 0; i < 1_000; i++) {
         try {
@@ -52,7 +52,7 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}, memor
     async status(name = cluster.leader!): Promise<StatusResult> {
       return (await this.ask({ kind: "status" }, name)).result;
     },
-    /** Deletes everything and lets each member drop it. */
+    /** Deletes all keys, and compacts physically on every member. */
     async free(): Promise<void> {
       const { result } = await this.ask({ kind: "deleteRange", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) });
       await this.ask({ kind: "compact", revision: result.revision, physical: true });
@@ -67,11 +67,11 @@ const put = (key: string, value = "v"): Extract<Request, { kind: "put" }> => ({
 });
 
 describe("a member beyond its quota", () => {
-  test("refuses what grows by etcd's text, raises its alarm, and every member refuses while it stands", async () => {
+  test("rejects growing writes with etcd's message, and raises an alarm that makes every member reject", async () => {
     const c = await members(3);
     const name = c.cluster.leader!;
     const stored = await c.fill(name);
-    // Each put takes about 560 bytes here, and is reckoned at 760.
+    // Each put takes about 560 bytes here, and is estimated at 760.
     expect(stored).toBeGreaterThan(25);
     expect(stored).toBeLessThan(40);
     await c.world.runFor(200);
@@ -102,14 +102,14 @@ describe("a member beyond its quota", () => {
     await c.ask({ kind: "compact", revision: 10 });
   });
 
-  test("refuses before it looks at anything else", async () => {
+  test("checks the quota before anything else", async () => {
     const c = await members(1);
     await c.fill();
     const huge = "v".repeat(QUOTA);
     expect((await c.refusal(put("", huge))).code).toBe("NO_SPACE");
   });
 
-  test("takes its alarm back once a tenth of the quota is free, and writes go on", async () => {
+  test("clears its alarm once a tenth of the quota is free, and accepts writes again", async () => {
     const c = await members(3);
     await c.fill();
     await c.world.runFor(3_000);
@@ -121,7 +121,7 @@ describe("a member beyond its quota", () => {
     expect((await c.status()).errors).toEqual([]);
   });
 
-  test("what a compaction dropped is free soon, also where nothing else is written any more", async () => {
+  test("frees compacted space soon, even without further writes", async () => {
     const c = await members(1, { quotaBackendBytes: 0, flushIntervalMs: 3 });
     for (let round = 0; round < 30; round++) {
       const success = Array.from({ length: 100 }, (_, i) => put(`k${i}`, "v".repeat(20)));
@@ -129,7 +129,7 @@ describe("a member beyond its quota", () => {
     }
     await c.world.runFor(1_000);
     const { dbSizeInUse: full } = await c.status();
-    // It takes several turns: a flush comes in between, and no entry after it.
+    // The compaction takes several iterations. A flush happens in between, and no entry follows.
     await c.ask({ kind: "compact", revision: c.cluster.server("n1")!.metricSources().replica.machine.revision });
     await c.world.runFor(1_000);
     expect((await c.status()).dbSizeInUse).toBeLessThan(full / 10);
@@ -145,7 +145,7 @@ describe("a member beyond its quota", () => {
     expect((await c.alarms()).length).toBe(1);
   });
 
-  test("raises it again with the next write after it was disarmed", async () => {
+  test("raises the alarm again on the next write after it was disarmed", async () => {
     const c = await members(3);
     const name = c.cluster.leader!;
     const { id } = c.cluster.server(name)!;
@@ -162,7 +162,7 @@ describe("a member beyond its quota", () => {
     expect(await c.alarms()).toEqual([`${name} nospace`]);
   });
 
-  test("knows its size and its alarm again after a restart", async () => {
+  test("recovers its size and its alarm after a restart", async () => {
     const c = await members(1);
     await c.fill();
     await c.world.runFor(1_000);
@@ -173,15 +173,15 @@ describe("a member beyond its quota", () => {
     expect(await c.cluster.ready()).toBe(true);
     await c.world.runFor(2_000);
     expect(await c.alarms()).toEqual(["n1 nospace"]);
-    // A term's first entry and a start's publication lie between.
+    // The difference is the term's first entry and the member's publication at startup.
     expect(Math.abs((await c.status()).dbSizeInUse - dbSizeInUse)).toBeLessThan(200);
   });
 
-  test("is full too where only applying showed it: that write counts, and was the last", async () => {
+  test("also raises the alarm if it only fills up on apply: that write succeeds, later ones fail", async () => {
     const c = await members(1);
     const server = c.cluster.server("n1")!;
     const write = (i: number) => server.handle(put(`k${i}`, "v".repeat(500)), { timeoutMs: 5_000 });
-    // All are let in before any is applied.
+    // All writes are admitted before any is applied.
     const all = Promise.allSettled(Array.from({ length: 60 }, (_, i) => write(i)));
     const ends = await c.world.settle(all);
     expect(ends.filter(({ status }) => status === "fulfilled").length).toBe(60);
@@ -190,7 +190,7 @@ describe("a member beyond its quota", () => {
     expect((await c.refusal(put("k", ""))).code).toBe("NO_SPACE");
   });
 
-  test("is full when small keys take half of its memory, long before the quota, until they are forgotten", async () => {
+  test("is full long before the quota when small keys take half of its memory, until they are compacted", async () => {
     const c = await members(1, { quotaBackendBytes: 0 }, { memoryBytes: 512 << 10 });
     const { id } = c.cluster.server("n1")!;
     let refused: unknown;
@@ -213,7 +213,7 @@ describe("a member beyond its quota", () => {
     await c.ask(put("a"));
   });
 
-  test("an alarm goes with the member that raised it", async () => {
+  test("an alarm is removed with the member that raised it", async () => {
     const c = await members(3, { quotaBackendBytes: 0 });
     await c.world.runFor(6_000);
     const away = c.cluster.names.find((name) => name !== c.cluster.leader)!;
@@ -228,7 +228,7 @@ describe("a member beyond its quota", () => {
 });
 
 describe("an alarm request", () => {
-  test("asks for all, for one kind, or for nothing that it could mean", async () => {
+  test("selects all alarms, one type, or none", async () => {
     const c = await members(1, { quotaBackendBytes: -1 });
     const { id } = c.cluster.server("n1")!;
     expect((await c.status()).dbSizeQuota).toBe(0);
@@ -239,12 +239,12 @@ describe("an alarm request", () => {
     expect((await c.ask({ kind: "alarm", action: "get" })).result.alarms).toEqual(raised);
     expect((await c.ask({ kind: "alarm", action: "get", alarm: "nospace" })).result.alarms).toEqual(raised);
     expect((await c.ask({ kind: "alarm", action: "get", alarm: "corrupt" })).result.alarms).toEqual([]);
-    // It has space: it takes it back by itself.
+    // The member has space, so it clears the alarm itself.
     await c.world.runFor(3_000);
     expect(await c.alarms()).toEqual([]);
   });
 
-  test("that says a member is corrupt is INVALID_REQUEST, and changes nothing", async () => {
+  test("for a corruption alarm is INVALID_REQUEST, and changes nothing", async () => {
     const c = await members(1);
     const { applied } = c.cluster.server("n1")!.status();
     const error = await c.refusal({ kind: "alarm", action: "activate", alarm: "corrupt", member: memberId(1n) });
@@ -254,7 +254,7 @@ describe("an alarm request", () => {
 });
 
 describe("health", () => {
-  test("an alarm makes a member unhealthy unless it is excluded; readiness does not look at space", async () => {
+  test("an alarm makes a member unhealthy unless it is excluded; readiness ignores space", async () => {
     const { clock } = new SimulatedWorld({ seed: 1 });
     const member = memberId(1n);
     const source = serviceOf(clock, {
@@ -276,7 +276,7 @@ describe("health", () => {
   });
 });
 
-describe("QuotaKeeper", () => {
+describe("QuotaEnforcer", () => {
   test.each<readonly [number, number]>([
     [0, 2_147_483_648],
     [-1, Infinity],
@@ -290,7 +290,7 @@ describe("QuotaKeeper", () => {
     expect(() => quotaOf(given)).toThrow(expect.objectContaining({ code: "BAD_CONFIG" }));
   });
 
-  test("has one proposal under way, and tries again after it was lost", async () => {
+  test("has one proposal in flight, and retries it if it is lost", async () => {
     const world = new SimulatedWorld({ seed: 1 });
     const member = new Member();
     const ends: (() => void)[] = [];

@@ -1,4 +1,4 @@
-/** What answers HTTP, in the simulated world: the same doors, with its time and its faults. */
+/** HTTP requests in the simulated world: the same listeners, with virtual time and injected faults. */
 import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -8,7 +8,7 @@ import { Story } from "../../support/story.ts";
 
 async function cluster(seed: number) {
   const { cluster, world } = await new Story(seed).ready();
-  /** `headers`: the caller may ask more on this call. */
+  /** With `headers`, the caller may send further messages on this call. */
   const open = (name: string, path: string, body: unknown, headers?: Record<string, string>): Promise<MemoryCall> =>
     world.settle(
       requestIn(world, "client", SimulatedCluster.clientUrl(name), {
@@ -41,7 +41,7 @@ async function cluster(seed: number) {
   return { world, cluster, open, ask };
 }
 
-test("a key that is put as JSON at one member is read at another, in every run of a seed alike", async () => {
+test("a key put as JSON at one member is read at another, deterministically for a seed", async () => {
   const seed = testSeed();
   const runs = [];
   for (let run = 0; run < 2; run++) {
@@ -55,7 +55,7 @@ test("a key that is put as JSON at one member is read at another, in every run o
   expect(runs[1]).toEqual(runs[0]);
 });
 
-test("a watch over HTTP hears of its member's death", async () => {
+test("a watch over HTTP notices that its member died", async () => {
   const { world, cluster: members, open, ask } = await cluster(testSeed());
   const heard: string[] = [];
   const watch = await open("n1", "/v3/watch", { create_request: { key: "YQ==" } });
@@ -73,7 +73,7 @@ test("a watch over HTTP hears of its member's death", async () => {
   ]);
 });
 
-test("renewals end when their member has lost its leader, for a caller who asked for one", async () => {
+test("keep-alives fail when their member loses its leader, if the caller requires a leader", async () => {
   const { world, cluster: members, open, ask } = await cluster(testSeed());
   const granted = await ask("n1", "/v3/lease/grant", { ID: "7", TTL: "60" });
   expect(granted).toMatch(/^200 .*"ID":\s?"7"/);

@@ -1,4 +1,4 @@
-/** A read that takes many turns ends when nobody waits for it any more, and lets go of the revision that it held. */
+/** A read that spans many event loop iterations stops when its caller gives up, and unpins its revision. */
 import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -40,31 +40,31 @@ async function member(): Promise<{
   };
 }
 
-test("it is answered whole to whoever waits", async () => {
+test("a slow read completes for a caller that waits", async () => {
   const { world, begin } = await member();
   expect(await world.settle(begin(all))).toBe(KEYS);
 });
 
-test("its caller's signal ends it between two turns", async () => {
+test("the caller's signal cancels it between two iterations", async () => {
   const { world, begin, ask } = await member();
   const stop = new AbortController();
   const reading = begin(all, { signal: stop.signal });
   stop.abort(new Error("enough"));
   expect(await world.settle(reading)).toMatchObject({ code: "CANCELLED", outcome: "rejected" });
-  // A revision that somebody still held would keep this waiting.
+  // A revision that was still pinned would block this compaction.
   const at = (await ask({ kind: "put", key: encodeUtf8("k0"), value: encodeUtf8("w") })).header.revision;
   await ask({ kind: "compact", revision: at, physical: true });
 });
 
-test("its deadline ends it between two turns", async () => {
+test("its deadline cancels it between two iterations", async () => {
   const { world, begin, ask } = await member();
-  // Time stands still while code runs, so the deadline has passed after the first turn, and not before.
+  // Virtual time does not advance while code runs, so the deadline passes only after the first iteration.
   expect(await world.settle(begin(all, { timeoutMs: 0 }))).toMatchObject({ code: "TIMEOUT", outcome: "rejected" });
   const at = (await ask({ kind: "put", key: encodeUtf8("k0"), value: encodeUtf8("w") })).header.revision;
   await ask({ kind: "compact", revision: at, physical: true });
 });
 
-test("the keys of a lease are sorted in many turns too", async () => {
+test("the keys of a lease are also sorted over many iterations", async () => {
   const { world, begin, ask } = await member();
   const request = { kind: "leaseTimeToLive", id: lease, keys: true } as const;
   const { result } = await ask(request);

@@ -1,4 +1,4 @@
-/** What a snapshot that is being saved costs its member, and that it costs nothing for ever. */
+/** The resources that a snapshot download holds on its member, and that they are always released. */
 import { describe, expect, test } from "vitest";
 import { clusterId, type MemberId, memberId, type Term, term } from "../../../src/base/ids.ts";
 import type { SnapshotPartResult } from "../../../src/protocol/responses.ts";
@@ -15,7 +15,7 @@ const { state } = await stateOf((member) => {
 
 class Rig {
   readonly clock = new VirtualClock();
-  /** Snapshots that LevelDB holds for us, and chunks read of them. */
+  /** The open LevelDB snapshots, and the chunks read from them. */
   held = 0;
   chunks = 0;
   readonly soft: { role: "follower"; term: Term; leader: MemberId | undefined } = {
@@ -73,7 +73,7 @@ class Rig {
     this.clock.advanceTo(until);
   }
 
-  /** What was begun ends in turns of its own. */
+  /** Cleanup finishes in later event loop iterations. */
   async settled(held: number): Promise<void> {
     for (let turn = 0; turn < 1_000 && this.held !== held; turn++)
       await new Promise((resolve) => setImmediate(resolve));
@@ -82,7 +82,7 @@ class Rig {
 }
 
 describe("SnapshotSessions", () => {
-  test("parts come when they are asked for, and the last one ends it", async () => {
+  test("produces parts on request, and closes the session with the last one", async () => {
     const rig = new Rig();
     let answer = await rig.open();
     expect(answer).toMatchObject({ revision: 41, isLast: false });
@@ -90,7 +90,7 @@ describe("SnapshotSessions", () => {
     let parts = 1;
     let bytesSent = answer.bytes.length;
     for (; !answer.isLast; parts++) {
-      // A slow reader: nothing is prepared for it beyond what it asked for.
+      // A slow reader: nothing is prepared beyond what it requested.
       expect(rig.chunks).toBeLessThanOrEqual(5 * parts);
       rig.pass(10_000);
       answer = await rig.part(session, parts);
@@ -116,7 +116,7 @@ describe("SnapshotSessions", () => {
     expect(await backup()).toBeGreaterThan(0);
   });
 
-  test("without a reader it goes away by itself, and none lives for ever", async () => {
+  test("an idle session expires, and no session lives forever", async () => {
     const rig = new Rig();
     const { session } = await rig.open();
     rig.pass(29_999);
@@ -125,7 +125,7 @@ describe("SnapshotSessions", () => {
     await rig.settled(0);
     expect(await outcome(rig.part(session, 1))).toBe("INVALID_REQUEST");
 
-    // However busy: two minutes are the most here.
+    // Even a busy session lasts at most two minutes here.
     const long = await rig.open();
     for (let part = 1; part <= 6; part++) {
       await rig.part(long.session, part);
@@ -135,7 +135,7 @@ describe("SnapshotSessions", () => {
     expect(await outcome(rig.part(long.session, 7))).toBe("INVALID_REQUEST");
   });
 
-  test("a close, an abort and the member's end free it", async () => {
+  test("a close, an abort and the member's shutdown each release a session", async () => {
     const rig = new Rig();
     const closed = await rig.open();
     await rig.sessions.handle({ kind: "snapshot", session: closed.session, close: true }, undefined);
@@ -147,7 +147,7 @@ describe("SnapshotSessions", () => {
     stop.abort();
     expect(await outcome(part)).toBe("INVALID_REQUEST");
     await rig.settled(0);
-    // Before anything was read: nothing is kept.
+    // Aborted before the first read: nothing is held.
     expect(await outcome(rig.open(stop.signal))).toBe("CANCELLED");
     await rig.settled(0);
 
@@ -159,9 +159,9 @@ describe("SnapshotSessions", () => {
     expect(rig.clock.nextTime()).toBeUndefined();
   });
 
-  test("four at a time, each part once and in order", async () => {
+  test("allows four sessions at a time, and serves each part once and in order", async () => {
     const rig = new Rig();
-    // However they overlap.
+    // Even if the requests overlap.
     const opening = Array.from({ length: 9 }, () => rig.open());
     const settled = await Promise.allSettled(opening);
     const opened = settled.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));

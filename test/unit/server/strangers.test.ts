@@ -1,4 +1,4 @@
-/** While users are on, a caller without a login gets nothing, whichever way it takes and whatever it asks. */
+/** With authentication enabled, an unauthenticated caller gets nothing, over any transport and for any request. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -30,9 +30,9 @@ import { REQUESTS, Stranger } from "../../support/stranger.ts";
 
 const key = encodeUtf8("secret");
 const name = "root";
-/** None of these may ever leave the member. The requests of a stranger do not name them. */
+/** Canaries: none of these may ever leave the member. The unauthenticated requests do not contain them. */
 const PLANTED = { key: "planted-key", value: "planted-value", user: "planted-user", role: "planted-role" };
-/** Keys that the member has drawn: one of them signs tokens. */
+/** The random keys that the member has generated. One of them signs tokens. */
 const drawn: Uint8Array[] = [];
 
 let server: Server;
@@ -52,7 +52,7 @@ beforeAll(async () => {
       name: "alone",
       bootstrap: { kind: "alone" },
       listenClientUrl: "ws://127.0.0.1:0",
-      // Would add entries to the log.
+      // Auto-compaction would add entries to the log.
       autoCompactionRetention: 0,
     },
   );
@@ -77,7 +77,7 @@ afterAll(async () => {
   await server.close();
 });
 
-/** An answer of the gateway, as text. */
+/** The gateway's response, as text. */
 async function post(path: string, body: string): Promise<string> {
   return (await fetch(`${httpUrl(server.clientUrl!)}/v3${path}`, { method: "POST", body })).text();
 }
@@ -89,7 +89,7 @@ const ways: Readonly<Record<string, (request: Request) => Promise<unknown>>> = {
   "over a WebSocket": (request) => client.request(request),
   "through etcd's gateway": async (request) => {
     const call = calls[request.kind];
-    // Their calls are below.
+    // These calls are tested below.
     if (call === undefined) throw new StoreError("UNAUTHENTICATED");
     const text = await post(call.gateway[0]!, JSON.stringify(call.request.toJson(request)));
     if (/user name is empty|authentication failed/.test(text)) throw new StoreError("UNAUTHENTICATED");
@@ -97,7 +97,7 @@ const ways: Readonly<Record<string, (request: Request) => Promise<unknown>>> = {
 };
 
 for (const [way, ask] of Object.entries(ways)) {
-  test(`every kind of request is refused ${way}, and costs no entry of the log`, async () => {
+  test(`every kind of request is rejected ${way}, and adds no log entry`, async () => {
     const before = server.status().applied;
     const answered: string[] = [];
     for (const request of REQUESTS) {
@@ -112,19 +112,19 @@ for (const [way, ask] of Object.entries(ways)) {
   });
 }
 
-test("a read that is answered at once is refused too", () => {
+test("a read on the synchronous path is rejected too", () => {
   const read = { kind: "range", key, serializable: true } as const;
   expect(() => server.handleNow(read, ANONYMOUS, true)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
 });
 
-test("a watch is refused, also of the past", async () => {
+test("a watch is rejected, also from a past revision", async () => {
   const watching = (async () => {
     for await (const _ of client.watch("secret", { startRevision: 1 })) return;
   })();
   await expect(watching).rejects.toMatchObject({ code: "UNAUTHENTICATED", message: "etcdserver: user name is empty" });
 });
 
-test("pages for probes need no login, and show no key, value or name", async () => {
+test("probe endpoints need no authentication, and expose no key, value or name", async () => {
   const base = httpUrl(server.clientUrl!);
   for (const page of ["/health", "/readyz", "/livez", "/version", "/metrics"]) {
     const answer = await fetch(base + page);
@@ -133,7 +133,7 @@ test("pages for probes need no login, and show no key, value or name", async () 
   }
 });
 
-test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $path is refused", async ({ gateway }) => {
+test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $path is rejected", async ({ gateway }) => {
   const body = { create_request: { key: "cw==" }, name: "cw==" };
   expect(await post(gateway[0]!, JSON.stringify(body))).toMatch(/user name is empty/);
 });
@@ -141,14 +141,14 @@ test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $pat
 // --- every request, also malformed ---
 
 /**
- * The strangers go on for this long, instead of one round: `QUORATE_STRANGER_SECONDS=3600 npx vitest run
+ * Sends the requests for this long, instead of one round: `QUORATE_STRANGER_SECONDS=3600 npx vitest run
  * test/unit/server/strangers.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
  */
 const SECONDS = Number(process.env.QUORATE_STRANGER_SECONDS ?? 0);
 /** How often each request is also sent malformed. */
 const MALFORMED = 2;
 
-/** As it is, as hexadecimal digits, and in base64 wherever it begins in a longer text. */
+/** The secret as raw bytes, as hexadecimal, and as base64 at each alignment. */
 function formsOf(secret: Uint8Array): readonly Buffer[] {
   const inBase64 = [0, 1, 2].map((before) => {
     const text = Buffer.concat([Buffer.alloc(before), secret]).toString("base64");
@@ -157,10 +157,10 @@ function formsOf(secret: Uint8Array): readonly Buffer[] {
   return [Buffer.from(secret), ...[Buffer.from(secret).toString("hex"), ...inBase64].map((text) => Buffer.from(text))];
 }
 
-/** What a stranger with this token hears of the secrets, each with the request that told it. */
+/** The secrets that leak to a caller with this token, each with the request that leaked it. */
 async function toldTo(token: string | undefined, chosen?: (kind: string | undefined) => boolean): Promise<string[]> {
   const secrets: [string, Uint8Array][] = Object.entries(PLANTED).map(([what, text]) => [what, encodeUtf8(text)]);
-  // Each hash of a password begins like this.
+  // Every password hash starts like this.
   secrets.push(["hash", encodeUtf8("$2b$10$")], ...drawn.map((one): [string, Uint8Array] => ["signing key", one]));
   const forms = secrets.flatMap(([what, secret]) => formsOf(secret).map((form) => [what, form] as const));
   const told = new Set<string>();
@@ -181,7 +181,7 @@ async function tokenOf(name: string): Promise<string> {
 }
 
 test(
-  "whoever may read hears the secrets in every way, so the others would too",
+  "a caller with read permission sees the secrets over every transport, so a leak would be detected",
   async () => {
     const told = await toldTo(await tokenOf("root"), (kind) => kind === "range" || kind === "userList");
     const ways = ["over a WebSocket", "/etcdserverpb.KV/Range", "/v3/kv/range"];
@@ -195,7 +195,7 @@ test.each([
   ["without a login", undefined],
   ["with a wrong token", `1.1.${Number.MAX_SAFE_INTEGER}.${"0".repeat(64)}`],
 ])(
-  "a caller %s hears nothing, and costs no entry of the log",
+  "a caller %s learns nothing, and adds no log entry",
   async (_, token) => {
     const before = server.status().applied;
     expect(await toldTo(token)).toEqual([]);
@@ -205,11 +205,11 @@ test.each([
 );
 
 test(
-  "a user without a role hears nothing, and changes no key and no user",
+  "a user without a role learns nothing, and changes no key and no user",
   async () => {
     const token = await tokenOf("powerless");
     const before = server.status().applied;
-    /** Any user may take a lease, for example, and a lease is an entry. */
+    /** Any user may grant a lease, for example, and that adds a log entry. */
     const isOpen = (kind: string | undefined): boolean =>
       kind !== undefined && (requirementOf(kind) === "login" || /^lease/.test(kind));
     expect(await toldTo(token, (kind) => !isOpen(kind))).toEqual([]);

@@ -20,7 +20,7 @@ async function members(options: Partial<ClusterOptions>) {
   return { story, send, ask: (name: string, request: Request) => story.settle(send(name, request)) };
 }
 
-test("the limit of the member that received the transaction counts on all members, also in a replay", async () => {
+test("the limit of the member that received the transaction applies on all members, also in a replay", async () => {
   // Nothing is flushed, so each restart applies the whole log again.
   const server = { maxTxnKeys: 4, flushIntervalMs: 3_600_000 };
   const { story, ask } = await members({ server });

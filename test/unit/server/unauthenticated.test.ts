@@ -1,4 +1,7 @@
-/** Limits on the work that callers cause before they log in (docs/reference/limits.md). Their memory is in client-memory.test.ts. */
+/**
+ * Limits on the work that callers cause before they authenticate (docs/reference/limits.md). Their memory is covered in
+ * client-memory.test.ts.
+ */
 import { once } from "node:events";
 import { IncomingMessage } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
@@ -46,7 +49,7 @@ test("at most 256 unauthenticated requests wait for the leader, and other caller
   expect([await story.settle(authenticated), await story.settle(send(status))]).toEqual(["done", "done"]);
 });
 
-test("a watch stream whose checks are rejected handles one waiting request in each turn", async () => {
+test("a watch stream whose checks are rejected handles one waiting request per event loop iteration", async () => {
   const { story, server, send } = await withUsers(3);
   const reads = Array.from({ length: 256 }, () => send({ kind: "authStatus" }));
   const responses: boolean[] = [];
@@ -56,7 +59,7 @@ test("a watch stream whose checks are rejected handles one waiting request in ea
     ANONYMOUS,
   );
   for (let i = 0; i < 3; i++) watch.request({ kind: "create", key: Uint8Array.of(1) });
-  // This runs all microtasks, but no turn of the simulated event loop.
+  // This runs all microtasks, but no iteration of the simulated event loop.
   await new Promise((resolve) => setImmediate(resolve));
   expect(responses.length).toBeLessThanOrEqual(1);
   await story.settle(Promise.all(reads));
@@ -135,7 +138,7 @@ test("an address without a free password check is rejected whatever its password
   expect(await story.settle(login(PASSWORD))).toBe("done");
 });
 
-test("requests for /metrics that come close together share one page", async () => {
+test("requests for /metrics that come close together share one response", async () => {
   const story = await new Story(testSeed(), { nodes: 1 }).ready();
   const server = story.cluster.server("n1")!;
   const pages = vi.spyOn(server, "metricsText");
@@ -152,12 +155,12 @@ test("requests for /metrics that come close together share one page", async () =
   expect(await story.settle(Promise.all(Array.from({ length: 40 }, scrape)))).toEqual(Array(40).fill(200));
   const made = pages.mock.calls.length;
   expect(made).toBeLessThanOrEqual(1 + (story.now - begunAt) / 20);
-  // A later request never gets an old page.
+  // A later request never gets stale metrics.
   expect(await story.settle(scrape())).toBe(200);
   expect(pages).toHaveBeenCalledTimes(made + 1);
 });
 
-test("at most four TLS handshakes begin in one turn of the event loop, and the others follow", async () => {
+test("at most four TLS handshakes begin in one iteration of the event loop, and the others follow", async () => {
   const certificates = await CertificateFolder.make();
   onTestFinished(() => certificates.remove());
   const listener = await secureNetwork(certificates.member).listen({
@@ -194,7 +197,7 @@ test("at most four TLS handshakes begin in one turn of the event loop, and the o
   expect(Math.max(...begun)).toBeLessThanOrEqual(4);
 });
 
-/** Sends the requests in one frame, without a login. Returns the codes of their errors. */
+/** Sends the requests in one frame, unauthenticated. Returns the codes of their errors. */
 async function errorsOfFrame(requests: readonly Request[]): Promise<string[]> {
   const node = await openNode();
   await enableUsers(node.client());
@@ -327,7 +330,7 @@ test("the requests in flight of one address get an eighth of the unauthenticated
   expect([second.hasCapacity(1), other.hasCapacity(1)]).toEqual([false, true]);
   first.hold(-1_000);
   expect(second.hasCapacity(1)).toBe(true);
-  // The requests of a connection that has logged in do not count.
+  // The requests of an authenticated connection do not count.
   second.hold(1_000);
   second.authenticate();
   expect([second.hasCapacity(1), open("10.0.0.1").hasCapacity(1)]).toEqual([true, true]);

@@ -1,4 +1,7 @@
-/** What is applied and not flushed yet stands in memory: it is bounded, whatever fills it, and whoever waits for a flush gets one. */
+/**
+ * Applied but unflushed changes are held in memory. That memory is bounded, whatever fills it, and every wait for a
+ * flush ends.
+ */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { PutRequest, Request } from "../../../src/protocol/requests.ts";
@@ -36,14 +39,14 @@ class Rig {
     return this.world.settle(this.handle(request));
   }
 
-  /** Keys put again and again; the last revision. */
+  /** Puts the same keys repeatedly. Returns the last revision. */
   async rounds(keys: number, rounds: number): Promise<number> {
     const success = Array.from({ length: keys }, (_, i) => put(`k${i}`, 1));
     for (let i = 0; i < rounds; i++) await this.ask({ kind: "txn", compare: [], success, failure: [] });
     return (await this.ask(put("last", 1))).header.revision;
   }
 
-  /** Answers all; returns the most that ever waited for a flush meanwhile, in bytes. */
+  /** Runs all requests. Returns the peak of unflushed bytes meanwhile. */
   async mostUnflushed(requests: readonly Request[]): Promise<number> {
     let answered = 0;
     for (const request of requests) void this.handle(request).then(() => answered++);
@@ -61,26 +64,26 @@ describe("a compaction", () => {
   test("of many revisions waits for the flush of what it dropped", async () => {
     const flushBytes = 64 << 10;
     const rig = await Rig.open({ flushBytes });
-    // 40,000 records, 3 MB of drops.
+    // 40,000 records, 3 MB of deletions.
     const revision = await rig.rounds(100, 400);
     const most = await rig.mostUnflushed([{ kind: "compact", revision, physical: true }]);
-    // One flush under way, one that gathers, and a step goes to its end.
+    // One flush is in flight, one is being buffered, and a compaction step runs to its end.
     expect(most).toBeGreaterThan(flushBytes);
     expect(most).toBeLessThan(4 * flushBytes);
   });
 
-  test("that is physical is answered once all that it dropped is gone from the disk", async () => {
+  test("that is physical responds once all dropped records are gone from the disk", async () => {
     const rig = await Rig.open({ flushIntervalMs: 60_000 });
     let revision = 0;
     for (let i = 0; i < 50; i++) revision = (await rig.ask(put("k", 1_000))).header.revision;
-    // On disk by now, or dropping them would be no write at all.
+    // The records must be on disk, or dropping them would need no write.
     await rig.world.runFor(61_000);
     const before = rig.server.metricSources().counts.dbSizeInUseBytes;
     await rig.ask({ kind: "compact", revision, physical: true });
     expect(rig.server.metricSources().counts.dbSizeInUseBytes).toBeLessThan(before - 49 * 1_000);
   });
 
-  test("that is physical and broken off by a close says so", async () => {
+  test("that is physical fails if a close interrupts it", async () => {
     const rig = await Rig.open({ flushBytes: 64 << 10 });
     const revision = await rig.rounds(100, 200);
     const compaction = rig.handle({ kind: "compact", revision, physical: true }).catch((error: unknown) => error);
@@ -98,13 +101,13 @@ describe("writes that come faster than they are flushed", () => {
     const flushBytes = 4 << 10;
     const valueBytes = 2 << 10;
     const rig = await Rig.open({ flushBytes });
-    // All in one batch of the log: it is applied in a few turns of the loop, a flush takes milliseconds.
+    // All in one batch of the log. It is applied in a few event loop iterations, but a flush takes milliseconds.
     const most = await rig.mostUnflushed(Array.from({ length: 1_000 }, (_, i) => put(`k${i}`, valueBytes)));
     expect(most).toBeGreaterThan(4 * flushBytes);
     expect(most).toBeLessThan(8 * flushBytes + 2 * valueBytes);
   });
 
-  test("go on once one entry that is more than all that may wait is flushed", async () => {
+  test("continue once a single entry above the whole limit is flushed", async () => {
     const rig = await Rig.open({ flushBytes: 1_000, flushIntervalMs: 3_600_000 });
     expect(await rig.mostUnflushed([100_000, 10, 10].map((bytes, i) => put(`k${i}`, bytes)))).toBeGreaterThan(100_000);
   });
@@ -112,7 +115,7 @@ describe("writes that come faster than they are flushed", () => {
   test.each<[string, (revision: number) => Request]>([
     ["a compaction", (revision) => ({ kind: "compact", revision, physical: true })],
     ["a snapshot", () => ({ kind: "snapshot" })],
-  ])("do not keep %s from its turn", async (_what, request) => {
+  ])("do not starve %s", async (_what, request) => {
     const rig = await Rig.open({ flushBytes: 16 << 10 });
     const { world, server } = rig;
     let [going, done, answered] = [true, 0, false];

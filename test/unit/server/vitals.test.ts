@@ -4,7 +4,7 @@ import type { StatsResult } from "../../../src/protocol/responses.ts";
 import { SampleRing } from "../../../src/server/metrics/stats.ts";
 import { Cluster } from "../../support/scrapes.ts";
 
-describe("the vitals of a cluster", () => {
+describe("the stats of a cluster", () => {
   const cluster = new Cluster();
   const { world } = cluster;
 
@@ -19,7 +19,7 @@ describe("the vitals of a cluster", () => {
     return decodeMemberStats(result as StatsResult);
   }
 
-  test("come from all members, whichever is asked", async () => {
+  test("cover all members, whichever one is called", async () => {
     cluster.put("a");
     await world.runFor(1_000);
     for (const name of ["n1", "n2", "n3"]) {
@@ -33,7 +33,7 @@ describe("the vitals of a cluster", () => {
     }
   });
 
-  test("remember what was", async () => {
+  test("include past samples", async () => {
     await world.runFor(60_000);
     for (const { samples } of await ask("n1", 30_000)) {
       expect(samples).toMatchObject(Array(3).fill({ revision: 2, keys: 1, peersConnected: 2 }));
@@ -41,7 +41,7 @@ describe("the vitals of a cluster", () => {
     }
   });
 
-  test("have a line for a member that does not answer, within about a second", async () => {
+  test("list an unresponsive member within about a second", async () => {
     const gone = ["n2", "n3"].find((name) => name !== cluster.leader)!;
     cluster.kill(gone);
     const begunAt = world.clock.now();
@@ -53,7 +53,7 @@ describe("the vitals of a cluster", () => {
   });
 });
 
-test("a network disk without an end does not keep a member from answering", async () => {
+test("a network disk of unlimited size does not break a member's stats", async () => {
   const cluster = new Cluster();
   await cluster.open({ process: { diskBytes: 2 ** 63, diskFreeBytes: 2 ** 63 } });
   const answering = cluster.servers.get("n1")!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
@@ -64,7 +64,7 @@ test("a network disk without an end does not keep a member from answering", asyn
   for (const { now } of members) expect(now!.diskBytes).toBeGreaterThan(8e15);
 });
 
-test("the ring keeps an hour, and no more", () => {
+test("the sample ring keeps one hour", () => {
   const ring = new SampleRing();
   expect(ring.newest(5)).toEqual([]);
   for (let i = 1; i <= 1_000; i++) ring.add([i, -i]);

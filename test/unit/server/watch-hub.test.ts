@@ -28,7 +28,7 @@ class Sink implements WatchSink {
     this.onSend(message);
   }
 
-  /** What came since the last call, without the fields that say nothing. */
+  /** The messages since the last call, without empty fields. */
   take(): object[] {
     const taken = this.messages.map(brief);
     this.messages = [];
@@ -92,7 +92,7 @@ function world({
   };
 }
 
-/** What one watcher of a store that does not move is told. */
+/** The messages that one watcher gets from an idle store. */
 function readAll(
   source: WatchSource,
   request: WatchCreate,
@@ -107,7 +107,7 @@ function readAll(
 }
 
 describe("creating a watcher", () => {
-  test("is answered with its id and the current revision; ids count from 0 and skip those taken", () => {
+  test("responds with its id and the current revision; ids count from 0 and skip those in use", () => {
     const { sink, stream, watch, write } = world();
     write({ put: "a" });
     watch("a");
@@ -131,7 +131,7 @@ describe("creating a watcher", () => {
     ["an end at the key", { end: "k" }, "mvcc: watcher range is empty"],
     ["an end below the key", { end: "a" }, "mvcc: watcher range is empty"],
     ["an id in use", { watchId: 5 }, "mvcc: duplicate watch ID provided on the WatchStream"],
-  ])("with %s is refused", (_name, more, cancelReason) => {
+  ])("with %s is rejected", (_name, more, cancelReason) => {
     const { hub, sink, watch, write, settle } = world();
     watch("other", { watchId: 5 });
     sink.take();
@@ -159,7 +159,7 @@ describe("creating a watcher", () => {
 });
 
 describe("events", () => {
-  test("come from after the current revision on, from an old one, or from one to come", () => {
+  test("start after the current revision, at a past revision, or at a future one", () => {
     const { sink, watch, write, settle } = world();
     for (const value of ["1", "2", "3"]) write({ put: "k", value });
     watch("k");
@@ -197,7 +197,7 @@ describe("events", () => {
     ]);
   });
 
-  test("carry what the key was before, unless it is created there or that is compacted", () => {
+  test("carry the previous key-value, unless the key is new or that value is compacted", () => {
     const { source, hub, sink, watch, write, settle } = world();
     write({ put: "k", value: "1" });
     write({ put: "k", value: "2" });
@@ -219,7 +219,7 @@ describe("events", () => {
     expect(sink.messages[1]!.events.map(show)).toEqual(["3 put k=2", "4 delete k was 2", "5 put k=3"]);
   });
 
-  test("of a key that is put and deleted in one revision carry nothing of before", () => {
+  test("of a key that is put and deleted in one revision carry no previous key-value", () => {
     const { sink, watch, write, settle } = world();
     watch("k", { prevKv: true });
     write({ put: "k", value: "1" }, { delete: "k" });
@@ -227,7 +227,7 @@ describe("events", () => {
     expect(sink.messages[1]!.events.map(show)).toEqual(["2 put k=1", "2 delete k"]);
   });
 
-  test("that a filter drops send nothing when nothing is left", () => {
+  test("that are all filtered out produce no message", () => {
     const { sink, watch, write, settle } = world();
     watch("k", { noPut: true });
     watch("k", { noDelete: true });
@@ -241,7 +241,7 @@ describe("events", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 3, events: ["3 delete k"] }]);
   });
 
-  test("a deletion shows its key and revision and nothing else", () => {
+  test("a deletion has only its key and revision", () => {
     const { sink, watch, write, settle } = world();
     write({ put: "k", value: "1" });
     watch("k");
@@ -259,7 +259,7 @@ describe("events", () => {
 });
 
 describe("many watchers of one key", () => {
-  test("are given the very same events, read once; who wants others gets others", () => {
+  test("share the same events, read once, unless their options differ", () => {
     const at = world();
     for (let i = 0; i < 3; i++) at.watch("a");
     at.watch("a", { prevKv: true });
@@ -275,7 +275,7 @@ describe("many watchers of one key", () => {
     expect(new Set(events).size).toBe(4);
   });
 
-  test("are each given everything there is: what came meanwhile is read for those who follow", () => {
+  test("each get all events, including those written during the fan-out", () => {
     const at = world();
     for (let i = 0; i < 3; i++) at.watch("a");
     at.settle();
@@ -297,7 +297,7 @@ describe("many watchers of one key", () => {
   test.each([
     ["many events", 100, ""],
     ["large ones", 1, "x".repeat(400_000)],
-  ])("share a turn of the loop with others, though what they are given is read once: %s", (_what, count, value) => {
+  ])("yield the event loop, although their events are read only once: %s", (_what, count, value) => {
     const { clock, sink, watch, write } = world();
     for (let i = 0; i < count; i++) write({ put: "k", value });
     for (let i = 0; i < 400; i++) watch("k", { startRevision: 2 });
@@ -314,11 +314,11 @@ describe("many watchers of one key", () => {
   });
 });
 
-describe("watchers that come back after a while", () => {
+describe("watchers that resume from an old revision", () => {
   test.each<[string, string | undefined]>([
     ["a key each", undefined],
     ["a narrow range each", "x"],
-  ])("are not read for revision by revision, of which none may concern them: %s", (_name, end) => {
+  ])("skip unrelated revisions instead of reading each one: %s", (_name, end) => {
     const at = world({ source: new MemorySource(16 * ENOUGH) });
     for (let i = 0; i < 3_000; i++) at.write({ put: `busy/${i % 50}` });
     at.write({ put: "idle/7", value: "1" });
@@ -329,7 +329,7 @@ describe("watchers that come back after a while", () => {
     }
     let turns = 0;
     while (at.clock.runNext()) turns += 1;
-    // Revision by revision they would be 900 (LIVE_STEPS).
+    // Reading revision by revision would take 900 iterations (`LIVE_STEPS`).
     expect(turns).toBeLessThan(20);
     expect(at.failures).toEqual([]);
     expect(at.sink.take().filter((told) => "events" in told)).toEqual([
@@ -339,7 +339,7 @@ describe("watchers that come back after a while", () => {
 });
 
 describe("old revisions", () => {
-  /** Nothing of the past is in the history: a member that was just started. */
+  /** A member that has just started, so its in-memory history is empty. */
   const restarted = (past: (source: MemorySource) => void): MemorySource => {
     const before = new MemorySource(ENOUGH);
     past(before);
@@ -366,7 +366,7 @@ describe("old revisions", () => {
     settle();
     const expected = source.expected(1, key, end).map(showTold);
     expect(sink.messages.flatMap(({ events }) => events.map(show))).toEqual(expected);
-    // Each message of the catching up has the revision that the store stood at.
+    // Each catch-up message carries the store's revision at that time.
     expect(sink.messages[1]!.revision).toBe(47);
     if (end === undefined) return;
     expect(sink.messages.at(-1)!.revision).toBe(48);
@@ -386,7 +386,7 @@ describe("old revisions", () => {
     for (const { events } of sink.messages) expect(events.length).toBeLessThanOrEqual(128);
   });
 
-  test("below the compact revision there are none: the watcher is created, then canceled, and its id stays taken", () => {
+  test("below the compact revision: the watcher is created, then canceled, and its id stays in use", () => {
     const { source, hub, sink, stream, watch, write, settle } = world();
     for (let i = 0; i < 4; i++) write({ put: "k" });
     source.store.compact(4);
@@ -432,7 +432,7 @@ describe("old revisions", () => {
     }
   });
 
-  test("the revision compacted at is read past the gaps that dropping left in it", () => {
+  test("the compact revision is read past the gaps that compaction left in it", () => {
     const source = new MemorySource(ENOUGH);
     for (let i = 0; i < 1_100; i++) source.write({ put: `k/${i}` });
     source.write({ put: "k/a" }, { delete: "k/a" }, { put: "k/b", value: "x" });
@@ -453,7 +453,7 @@ describe("old revisions", () => {
     }
   });
 
-  test("a record that is being dropped is left alone, though the index still names it", () => {
+  test("a record that is being dropped is skipped, although the index still has it", () => {
     let hits = 0;
     for (let versions = 240; versions < 270; versions++) {
       const source = new MemorySource(ENOUGH);
@@ -461,13 +461,13 @@ describe("old revisions", () => {
       source.write({ put: "k", value: "1" }, { delete: "k" }, { put: "k", value: "2" });
       const at = source.store.revision;
       source.store.compact(at);
-      // The compaction stops within the key, which keeps its last record alone.
+      // The compaction stops in the middle of the key, which keeps only its last record.
       source.dropSome(1);
       if (source.find(at, 0) !== undefined || source.find(at, 1) === undefined) continue;
       hits += 1;
       for (const wide of [false, true]) {
         if (wide) source.write(...Array.from({ length: 1_100 }, (_, i) => ({ put: `k${i}` })));
-        // From the state, of which only the index is half done.
+        // Read from the state, where only the index is partly compacted.
         const { messages, failures } = readAll(source.withoutHistory(), {
           key: encodeUtf8("k"),
           rangeEnd: encodeUtf8("l"),
@@ -480,7 +480,7 @@ describe("old revisions", () => {
     expect(hits).toBe(1);
   });
 
-  test("of the revision compacted at, the history still tells what the state has dropped", () => {
+  test("at the compact revision, the history still delivers what the state has dropped", () => {
     const { source, sink, watch, write, settle } = world();
     write({ put: "k", value: "1" }, { delete: "k" });
     source.store.compact(2);
@@ -491,7 +491,7 @@ describe("old revisions", () => {
     expect(sink.messages[1]!.events.map(show)).toEqual(["2 put k=1", "2 delete k"]);
   });
 
-  test("of which a filter drops very many do not hide what comes after them", () => {
+  test("many filtered events do not hide the events after them", () => {
     const source = restarted((past) => {
       for (let i = 0; i < 300; i++) past.write({ put: "k" });
       past.write({ delete: "k" });
@@ -505,7 +505,7 @@ describe("old revisions", () => {
     ]);
   });
 
-  test("a compaction while they are read takes nothing from the batch under way", () => {
+  test("a concurrent compaction takes nothing from the batch in progress", () => {
     const source = restarted((past) => {
       for (let i = 0; i < 1_100; i++) past.write({ put: `k/${i}` });
       past.write({ delete: "k/", end: "k0" });
@@ -515,19 +515,19 @@ describe("old revisions", () => {
     watch("k/", { end: "k0", startRevision: at });
     clock.runNext();
     expect(sink.messages).toHaveLength(1);
-    // Nobody else holds these records back, and nothing later needs them.
+    // Nothing else pins these records, and no later revision needs them.
     source.write({ put: "other" });
     source.store.compact(source.store.revision);
     for (let i = 0; i < 100; i++) source.dropSome(1_000);
     settle();
     expect(failures).toEqual([]);
     expect(sink.messages[1]!.events).toHaveLength(1_100);
-    // Read to its end, the pin is gone and so are the records.
+    // Once the batch is read, the pin is released and the records are dropped.
     for (let i = 0; i < 100; i++) source.dropSome(1_000);
     expect(source.find(at, 0)).toBeUndefined();
   });
 
-  test("a revision that is missing stops the hub by name instead of being skipped", () => {
+  test("a missing revision stops the hub with a specific error instead of being skipped", () => {
     const source = restarted((past) => {
       for (let i = 0; i < 1_100; i++) past.write({ put: `k/${i}` });
     });
@@ -547,7 +547,7 @@ describe("old revisions", () => {
 });
 
 describe("a revision too large for the history", () => {
-  test("wakes exactly those whom it concerns, and is delivered whole", () => {
+  test("wakes exactly the matching watchers, and is delivered whole", () => {
     const { source, hub, sink, watch, write, settle } = world({ source: new MemorySource(4_000) });
     watch("k/5");
     watch("k/", { end: "k0" });
@@ -567,7 +567,7 @@ describe("a revision too large for the history", () => {
     expect(hub.slowWatchers).toBe(0);
   });
 
-  test("stays readable though it is compacted right after, while it is still being matched", () => {
+  test("stays readable if it is compacted while it is still being matched", () => {
     const { source, hub, sink, failures, watch, write, settle } = world({ source: new MemorySource(4_000) });
     watch("k/2999");
     watch("other");
@@ -580,15 +580,15 @@ describe("a revision too large for the history", () => {
     hub.published();
     settle();
     expect(failures).toEqual([]);
-    // It was too slow, and is told so: passing over revision 2 in silence would be the mistake.
+    // The watcher was too slow and is canceled. Silently skipping revision 2 would be the bug.
     expect(sink.take()).toEqual([{ watchId: 0, revision: 0, canceled: true, compactRevision: 3 }]);
   });
 });
 
-describe("a revision that takes several turns to match", () => {
+describe("a revision that takes several event loop iterations to match", () => {
   const large = (): { put: string }[] => Array.from({ length: 7_000 }, (_, i) => ({ put: `k/${i}` }));
 
-  test("is not told as progress before it is through (B53)", () => {
+  test("is not reported as progress before it is fully matched (B53)", () => {
     const { sink, stream, watch, write, settle } = world();
     watch("k/6999");
     sink.take();
@@ -605,7 +605,7 @@ describe("a revision that takes several turns to match", () => {
 
   test("is not missed by a watcher that catches up meanwhile", () => {
     const { sink, watch, write, settle } = world();
-    // As many as one batch holds: the next one begins with the large revision.
+    // Exactly one batch, so that the next batch begins with the large revision.
     for (let i = 0; i < 128; i++) write({ put: "k/0" });
     watch("elsewhere");
     write(...large());
@@ -616,7 +616,7 @@ describe("a revision that takes several turns to match", () => {
 });
 
 describe("a slow reader", () => {
-  test("gets nothing while its sink is full, everything after, and holds nobody else up", () => {
+  test("gets nothing while its sink is full and everything afterwards, and blocks no other reader", () => {
     const { hub, sink, stream, watch, write, settle } = world();
     const quick = new Sink();
     hub.open(quick).create({ key: encodeUtf8("k") });
@@ -656,7 +656,7 @@ describe("a slow reader", () => {
     expect(counts).toEqual([1, 2, 3, 3, 3]);
   });
 
-  test("is canceled with the compact revision once what it needs is gone, in the middle of what it was told", () => {
+  test("is canceled in mid-stream with the compact revision once its next events are compacted", () => {
     const { source, hub, sink, stream, watch, write, settle } = world();
     watch("k");
     write({ put: "k", value: "1" });
@@ -674,7 +674,7 @@ describe("a slow reader", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 0, canceled: true, compactRevision: 6 }]);
   });
 
-  test("that missed nothing it watches outlives any compaction", () => {
+  test("that missed none of its keys survives any compaction", () => {
     const { source, hub, sink, watch, write, settle } = world();
     watch("k");
     sink.take();
@@ -691,7 +691,7 @@ describe("a slow reader", () => {
 describe("fragments", () => {
   const big = (i: number) => ({ put: `k${i}`, value: "x".repeat(400) });
 
-  test("are cut where asked for; all but the last say so, and together they are the whole", () => {
+  test("are split on request, are all marked except the last, and add up to the whole", () => {
     const { sink, watch, write, settle } = world({ fragmentBytes: 1_000 });
     watch("k", { end: "l", fragment: true });
     watch("k", { end: "l" });
@@ -709,7 +709,7 @@ describe("fragments", () => {
     expect(parts.flatMap(({ events }) => events)).toEqual(whole[0]!.events);
   });
 
-  test("an event larger than a fragment travels alone, and a single one is never cut", () => {
+  test("an event larger than a fragment is sent alone, and is never split", () => {
     const { sink, watch, write, settle } = world({ fragmentBytes: 100 });
     watch("k", { end: "l", fragment: true });
     sink.take();
@@ -725,7 +725,7 @@ describe("fragments", () => {
   });
 });
 
-describe("a revision that is very large", () => {
+describe("a very large revision", () => {
   const many = Array.from({ length: 3_000 }, (_, i) => ({ put: `k${String(i).padStart(4, "0")}` }));
 
   test.each([
@@ -733,7 +733,7 @@ describe("a revision that is very large", () => {
     ["from the state", 1_000, "", 0],
     ["of a few of its keys, from the state", 1_000, "k01", 0],
     ["though it is compacted at in the middle of it", 1_000, "", 2],
-  ])("is told in parts of its own, each as the reader takes it: %s", (_what, historyBytes, prefix, compactAt) => {
+  ])("is sent in fragments, each when the reader is ready: %s", (_what, historyBytes, prefix, compactAt) => {
     const { source, sink, stream, watch, write, settle } = world({ source: new MemorySource(historyBytes) });
     const end = prefix === "" ? "l" : "k02";
     if (historyBytes === ENOUGH) watch("k", { end, fragment: true });
@@ -831,7 +831,7 @@ describe("a revision that is very large", () => {
     ["from the history", ENOUGH, "l"],
     ["from the state", 1_000, "l"],
     ["of one key, from the state", 1_000, undefined],
-  ])("is through before the next begins, however many follow each other: %s", (_what, historyBytes, end) => {
+  ])("is complete before the next one begins: %s", (_what, historyBytes, end) => {
     const { sink, watch, write, settle } = world({ source: new MemorySource(historyBytes), fragmentBytes: 1_000 });
     const key = (i: number) => (end === undefined ? "k" : `k${i}`);
     for (let i = 0; i < 20; i++) write(...[1, 2, 3].map((at) => ({ put: key(at), value: "x".repeat(150 + 10 * i) })));
@@ -843,7 +843,7 @@ describe("a revision that is very large", () => {
     for (const { fragment, events, revision } of messages) {
       for (const { kv } of events) expect(kv.modRevision).toBeLessThanOrEqual(revision);
       kept += events.length;
-      // What a client keeps of parts is what came with the first one, and the rest of that revision.
+      // A client buffers only the events of the first fragment, plus the rest of that revision.
       expect(kept).toBeLessThanOrEqual(7);
       if (!fragment) kept = 0;
     }
@@ -852,7 +852,7 @@ describe("a revision that is very large", () => {
 });
 
 describe("progress", () => {
-  test("is told on request when every watcher of the stream has seen everything", () => {
+  test("is sent on request when every watcher of the stream is synced", () => {
     const { sink, stream, watch, write, settle } = world();
     stream.progress();
     expect(sink.take()).toEqual([]);
@@ -870,14 +870,14 @@ describe("progress", () => {
     ]);
     watch("k", { startRevision: 9 });
     sink.take();
-    // What has not happened was not missed. An etcd stays silent.
+    // A revision that has not happened yet was not missed. etcd sends nothing here.
     stream.progress(true);
     expect(sink.take()).toEqual([]);
     stream.progress();
     expect(sink.take()).toEqual([{ watchId: -1, revision: 2 }]);
   });
 
-  test("is told at intervals to watchers that asked for it and had no event meanwhile", () => {
+  test("is sent periodically to idle watchers that requested it", () => {
     const { sink, watch, write, settle, advance } = world({ progressIntervalMs: 1_000 });
     watch("k", { progressNotify: true });
     watch("k");
@@ -913,7 +913,7 @@ describe("progress", () => {
     expect(told[1]).toEqual({ watchId: 0, revision: 2 });
   });
 
-  test("is told to thousands of quiet watchers before a compaction overtakes them, and no more often", () => {
+  test("is sent to thousands of idle watchers before a compaction overtakes them, and no more often", () => {
     const { clock, hub, source, sink, watch, write, settle } = world();
     for (let i = 0; i < 10_000; i++) watch(`quiet${i}`, { progressNotify: true });
     watch("quiet", {});
@@ -926,11 +926,11 @@ describe("progress", () => {
     for (let i = 0; i < 100; i++) write({ put: "busy" });
     settle();
     sink.take();
-    // Clients know of revision 1, and 101 is there: the next compaction may come after 1.
+    // Clients know revision 1, and the store is at 101. The next compaction may go past 1.
     const told = compact(1);
     expect(told).toHaveLength(10_000);
     expect(told[0]).toEqual({ watchId: 0, revision: 101 });
-    // They know of the newer half still.
+    // Their revision is still in the newer half of the history.
     for (let i = 0; i < 50; i++) write({ put: "busy" });
     expect(compact(40)).toEqual([]);
     for (let i = 0; i < 50; i++) write({ put: "busy" });
@@ -947,7 +947,7 @@ describe("progress", () => {
     expect(most).toBeLessThanOrEqual(256);
   });
 
-  test("is told after a compaction to one whose connection took nothing then", () => {
+  test("is sent later to a watcher whose connection was full at the compaction", () => {
     const { hub, source, sink, stream, watch, write, settle } = world();
     watch("quiet", { progressNotify: true });
     for (let i = 0; i < 9; i++) write({ put: "busy" });
@@ -965,7 +965,7 @@ describe("progress", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 11 }]);
   });
 
-  test("is told to one that comes back and finds nothing", () => {
+  test("is sent to a resuming watcher that has no events", () => {
     const { hub, source, sink, watch, write, settle } = world();
     for (let i = 0; i < 99; i++) write({ put: "busy" });
     source.store.compact(10);
@@ -977,7 +977,7 @@ describe("progress", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 100 }]);
   });
 
-  test("ends with the stream", () => {
+  test("stops when the stream closes", () => {
     const { clock, sink, stream, watch } = world({ progressIntervalMs: 1_000 });
     watch("k", { progressNotify: true });
     sink.take();
@@ -987,8 +987,8 @@ describe("progress", () => {
   });
 });
 
-describe("the end of a watcher", () => {
-  test("by its client is confirmed, and nothing comes after it", () => {
+describe("cancelling a watcher", () => {
+  test("by its client is confirmed, and nothing follows", () => {
     const { hub, sink, stream, watch, write, settle } = world();
     watch("k");
     sink.take();
@@ -1003,7 +1003,7 @@ describe("the end of a watcher", () => {
     expect(hub.watchers).toBe(0);
   });
 
-  test("in the middle of a batch lets go of what the batch held", () => {
+  test("in the middle of a batch releases the batch's pin", () => {
     const before = new MemorySource(ENOUGH);
     for (let i = 0; i < 3_000; i++) before.write({ put: "k" });
     const { clock, source, sink, stream, watch, write, settle } = world({ source: new MemorySource(ENOUGH, before) });
@@ -1021,7 +1021,7 @@ describe("the end of a watcher", () => {
     expect(source.store.compactableRevision).toBe(source.store.revision);
   });
 
-  test("comes with its stream's, without a word", () => {
+  test("by closing its stream sends no message", () => {
     const { hub, sink, stream, watch, write, settle } = world();
     watch("k");
     watch("k", { end: "l", startRevision: 1 });
@@ -1035,7 +1035,7 @@ describe("the end of a watcher", () => {
     expect([hub.watchers, hub.streams]).toEqual([0, 0]);
   });
 
-  test("inside its own sink is safe, also while it is created", () => {
+  test("from inside its own sink is safe, even during creation", () => {
     const created = world();
     created.sink.onSend = () => created.stream.close();
     created.watch("k");
@@ -1055,7 +1055,7 @@ describe("the end of a watcher", () => {
 });
 
 describe("a snapshot that replaces the state (B51)", () => {
-  test("leaves each watcher where it was: what it missed comes from the new state, once and in order", () => {
+  test("keeps each watcher's position, and delivers missed events from the new state, once and in order", () => {
     const { source, hub, sink, watch, write, settle } = world();
     watch("k");
     watch("other");
@@ -1082,7 +1082,7 @@ describe("a snapshot that replaces the state (B51)", () => {
     ]);
   });
 
-  test("lets those go on whose key did not change in what it has compacted", () => {
+  test("keeps watchers whose key did not change in the compacted revisions", () => {
     const { source, hub, sink, watch, write, settle } = world();
     write({ put: "quiet" });
     watch("quiet");
@@ -1099,7 +1099,7 @@ describe("a snapshot that replaces the state (B51)", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 8, events: ["8 put quiet=news"] }]);
   });
 
-  test("cancels those whose next revision it has compacted, and no others", () => {
+  test("cancels only watchers whose next revision is compacted", () => {
     const { source, hub, sink, watch, write, settle } = world();
     write({ put: "k" });
     watch("k", { startRevision: 9 });
@@ -1120,7 +1120,7 @@ function showTold({ revision, type, key, value, previous }: Told): string {
 
 const withoutPrevious = (told: string): string => told.replace(/ was .*/, "");
 
-// --- all at once, at random ---
+// --- everything combined, at random ---
 
 interface Watched {
   readonly stream: Party;
@@ -1130,11 +1130,11 @@ interface Watched {
   readonly noPut: boolean;
   readonly noDelete: boolean;
   readonly start: number;
-  /** It comes back to what is compacted. */
+  /** The watcher resumes from a compacted revision. */
   readonly isLate: boolean;
   readonly told: string[];
   lastRevision: number;
-  /** In the middle of what comes in parts. */
+  /** The watcher is in the middle of a fragmented response. */
   isPartial: boolean;
   ended: "no" | "by client" | "compacted";
 }
@@ -1174,7 +1174,7 @@ describe("watches", () => {
     const receive = (party: Party, message: WatchMessage): void => {
       for (const one of watched) {
         if (one.stream !== party || (one.id !== message.watchId && message.watchId !== -1)) continue;
-        // Progress of all is none of those that ended; and nothing else may come after the end.
+        // Stream-wide progress does not apply to cancelled watchers. Nothing else may follow a cancellation.
         if (one.ended !== "no" && message.watchId === -1) continue;
         expect(one.ended).toBe("no");
         const { events, revision } = message;
@@ -1184,7 +1184,7 @@ describe("watches", () => {
           expect(modRevision).toBeLessThanOrEqual(revision);
           one.told.push(withoutPrevious(show(event)));
         }
-        // What was begun in parts goes on, or the watcher ends.
+        // A fragmented response continues, or the watcher is cancelled.
         if (one.isPartial) expect(events.length > 0 || message.canceled || !message.fragment).toBe(true);
         const wasPartial = one.isPartial;
         one.isPartial = message.fragment;
@@ -1199,7 +1199,7 @@ describe("watches", () => {
           one.ended = message.compactRevision > 0 ? "compacted" : "by client";
           if (one.ended === "compacted") total.compacted! += 1;
         } else if (!message.created) {
-          // Bookmarkable: everything up to here has been told, and nothing at or below will be.
+          // Bookmarkable: all events up to this revision have been delivered, and none at or below it will follow.
           total.progress! += 1;
           expect(one.told).toEqual(wanted(one).filter((line) => Number(line.split(" ")[0]) <= revision));
           one.lastRevision = revision + 1;

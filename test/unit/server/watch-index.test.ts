@@ -45,7 +45,7 @@ describe("WatchIndex", () => {
     expect(matching(index, Uint8Array.of(0xff, 0xff))).toEqual(["open"]);
   });
 
-  test("watchers of one span are told in the order of their coming, and each only once", () => {
+  test("watchers of one span match in insertion order, each only once", () => {
     const index = new WatchIndex<string>();
     for (const watcher of ["second", "first", "second"]) index.add(prefix("a"), watcher);
     for (const watcher of ["exact 1", "exact 2", "exact 1"]) index.add(spanOf(bytes("ab"), undefined), watcher);
@@ -53,7 +53,7 @@ describe("WatchIndex", () => {
     expect(index.size).toBe(4);
   });
 
-  test("removing takes one watcher from one span, and says whether it was there", () => {
+  test("remove takes one watcher from one span, and returns whether it was there", () => {
     const index = new WatchIndex<string>();
     index.add(prefix("a"), "w");
     index.add(prefix("a"), "x");
@@ -81,7 +81,7 @@ describe("WatchIndex", () => {
     watcher: fc.integer({ min: 0, max: 3 }),
   });
 
-  test(`finds what looking at every watcher finds (seed ${seed})`, () => {
+  test(`matches the same watchers as a linear scan (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.array(aStep, { maxLength: 60 }),
@@ -123,7 +123,7 @@ describe("WatchIndex", () => {
     );
   });
 
-  test("a change among ten thousand ranges, added in ascending order, looks at the few on its way and no others", () => {
+  test("a lookup among ten thousand ranges added in ascending order visits only a few nodes", () => {
     const index = new WatchIndex<number>();
     const nameOf = (i: number): string => `watch/${String(i).padStart(5, "0")}/`;
     for (let i = 0; i < 10_000; i++) index.add(prefix(nameOf(i)), i);

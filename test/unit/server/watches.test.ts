@@ -1,4 +1,4 @@
-/** Watch streams of whole members, as whoever is in the process meets them: etcd's answers, and the ends. */
+/** Watch streams of complete members, as an in-process caller sees them: etcd's responses, and how streams close. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
@@ -64,8 +64,8 @@ class Heard {
 
 const QUIET = { created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false, events: [] };
 
-describe("etcd's answers", () => {
-  test("created, then what happens, stamped by the member", async () => {
+describe("etcd's responses", () => {
+  test("created, then events, with the member's header", async () => {
     const at = await members(1);
     const heard = await at.watch(at.follower);
     heard.create("a");
@@ -83,7 +83,7 @@ describe("etcd's answers", () => {
     ["a start below 0", { startRevision: -1 }, "etcdserver: mvcc: required revision has been compacted"],
     ["an empty range", { rangeEnd: encodeUtf8("a") }, "mvcc: watcher range is empty"],
     ["an id in use", { watchId: 7 }, "mvcc: duplicate watch ID provided on the WatchStream"],
-  ])("%s is refused in etcd's words, and the stream lives on", async (_, more, cancelReason) => {
+  ])("%s is rejected with etcd's message, and the stream stays open", async (_, more, cancelReason) => {
     const at = await members(1);
     const heard = await at.watch(at.follower);
     heard.create("a", { watchId: 7 });
@@ -113,7 +113,7 @@ describe("etcd's answers", () => {
 });
 
 describe("a stream that requires a leader", () => {
-  test("is refused where there has been none for long, others are not", async () => {
+  test("is rejected after a long time without one, unlike other streams", async () => {
     const at = await members(3, { electionTimeoutMs: ELECTION_MS });
     at.isolate(at.follower);
     expect(await at.world.until(() => at.cluster.server(at.follower)!.status().leader === undefined, 10_000)).toBe(
@@ -129,7 +129,7 @@ describe("a stream that requires a leader", () => {
     expect(lax.take()).toMatchObject([{ created: true }]);
   });
 
-  test("is taken in during an election, so that nobody has to come back later", async () => {
+  test("is accepted during an election, so that clients need not retry", async () => {
     const at = await members(3, { electionTimeoutMs: ELECTION_MS });
     const { cluster, follower, world } = at;
     at.isolate(follower);
@@ -144,7 +144,7 @@ describe("a stream that requires a leader", () => {
     expect(heard.take()).toMatchObject([{ created: true }, { events: [{ type: "put" }] }]);
   });
 
-  test("ends after three election timeouts without one, not before", async () => {
+  test("closes after three election timeouts without one, not before", async () => {
     const at = await members(3, { electionTimeoutMs: ELECTION_MS });
     const [strict, lax] = [await at.watch(at.follower, { requireLeader: true }), await at.watch(at.follower)];
     at.isolate(at.follower);
@@ -159,7 +159,7 @@ describe("a stream that requires a leader", () => {
     expect(lax.error).toBeUndefined();
   });
 
-  test("outlives an election", async () => {
+  test("survives an election", async () => {
     const at = await members(3);
     const heard = await at.watch(at.follower, { requireLeader: true });
     heard.create("a");
@@ -172,8 +172,8 @@ describe("a stream that requires a leader", () => {
   });
 });
 
-describe("a stream ends", () => {
-  test("with its member, by name, and none is let in afterwards", async () => {
+describe("a stream closes", () => {
+  test("with a specific error when its member stops, and no new stream is accepted", async () => {
     const at = await members(1);
     const heard = await at.watch(at.follower);
     heard.create("a");
@@ -188,7 +188,7 @@ describe("a stream ends", () => {
   });
 });
 
-describe("a snapshot takes the state's place (B51)", () => {
+describe("after a snapshot replaces the state (B51)", () => {
   async function leftBehind(compactAt: number | undefined) {
     const at = await members(3, { trailingEntries: 3, trailingBytes: 100, flushIntervalMs: 50 });
     await at.put("a", "0");
@@ -202,7 +202,7 @@ describe("a snapshot takes the state's place (B51)", () => {
     at.isolate(at.follower);
     for (let i = 1; i <= 30; i++) {
       await at.put("a", String(i));
-      // By now the others keep no log for it any more.
+      // By now the other members no longer retain the log for it.
       if (i === 15) await at.world.runFor(3_000);
     }
     if (compactAt !== undefined) await at.handle({ kind: "compact", revision: compactAt });
@@ -222,19 +222,19 @@ describe("a snapshot takes the state's place (B51)", () => {
   }
   const from = (first: number, last: number): number[] => Array.from({ length: last - first + 1 }, (_, i) => first + i);
 
-  test("each watcher goes on where it was", async () => {
+  test("each watcher resumes at its position", async () => {
     const { told } = await leftBehind(undefined);
     expect([told(0), told(1), told(2)]).toEqual([from(3, 32), from(20, 32), [33]]);
   });
 
-  test("or is told that what it missed is compacted", async () => {
+  test("a watcher is canceled if its missed revisions are compacted", async () => {
     const { heard, told } = await leftBehind(10);
     expect([told(0), told(1)]).toEqual([[], from(20, 32)]);
     expect(heard.news.filter(({ watchId }) => watchId === 0)).toMatchObject([{ canceled: true, compactRevision: 10 }]);
   });
 });
 
-test("a stream observes one election; another one on it ends it by name", async () => {
+test("a stream observes one election, and a second one closes it with a specific error", async () => {
   const stage = await members(1);
   const ended: string[] = [];
   const outlet = { writable: true, send() {}, ended: ({ code }: StoreError) => ended.push(code) };
@@ -244,7 +244,7 @@ test("a stream observes one election; another one on it ends it by name", async 
   expect(ended).toEqual(["INVALID_REQUEST"]);
 });
 
-test("a member has a bound of watchers over all streams; one more is refused by name, and counted", async () => {
+test("a member limits its watchers across all streams, and rejects and counts any beyond the limit", async () => {
   const at = await members(1, { maxWatchers: 3 });
   const [name] = at.cluster.names as [string];
   const [first, second] = [await at.watch(name), await at.watch(name)];
@@ -259,7 +259,7 @@ test("a member has a bound of watchers over all streams; one more is refused by 
   await at.watch(name);
   const third = await at.watch(name);
   expect(third.error).toMatchObject({ code: "TOO_MANY_REQUESTS" });
-  // Who was there is served, and there is room again.
+  // Existing watchers are still served, and there is capacity again.
   await at.put("a");
   await at.world.runFor(100);
   expect(first.take().flatMap(({ events }) => events)).toHaveLength(1);

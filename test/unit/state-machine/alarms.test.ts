@@ -25,12 +25,12 @@ function answered(member: Member, command: Command): unknown {
 }
 
 describe("alarms", () => {
-  test("are raised once, listed by member, and released where they stand", () => {
+  test("are raised once, listed by member, and cleared if active", () => {
     const member = new Member();
     const raised = { kind: "alarm", alarms: [{ member: 9n, alarm: "nospace" }] };
     expect(answered(member, alarm("activate", 9))).toEqual(raised);
     const records = member.state.records.size;
-    // Again: etcd returns the one that stands.
+    // On a second activation, etcd returns the active alarm.
     expect(answered(member, alarm("activate", 9))).toEqual(raised);
     expect(member.state.records.size).toBe(records);
     expect(answered(member, alarm("activate", 2))).toMatchObject({ alarms: [{ member: 2n }] });
@@ -46,7 +46,7 @@ describe("alarms", () => {
     expect(member.machine.alarms.list.map(({ member: id }) => id)).toEqual([2n, 2n]);
   });
 
-  test("survive a restart, and so does what they refuse", () => {
+  test("survive a restart, and still reject writes", () => {
     const member = new Member();
     answered(member, alarm("activate", 9));
     const { stateHash } = member.machine;
@@ -60,14 +60,14 @@ describe("alarms", () => {
     expect(answered(member, put("a"))).toMatchObject({ kind: "put", revision: 2 });
   });
 
-  test("while one says that space is short, whatever grows is refused and changes nothing; the rest goes on", () => {
+  test("a nospace alarm rejects only the requests that add data, without any effect", () => {
     const member = new Member();
     answered(member, put("a", "1"));
     answered(member, { kind: "leaseGrant", id: leaseId(7), ttl: 60 });
     answered(member, alarm("activate", 9));
     const refused: Command[] = [
       put("a", "2"),
-      // Before what else is wrong with it.
+      // The alarm is checked before the request's other errors.
       { ...put("a", "2"), lease: leaseId(99) },
       txn([put("a")]),
       txn([], [put("a")]),
@@ -85,13 +85,13 @@ describe("alarms", () => {
       add(9),
     ];
     for (const command of allowed) expect(answered(member, command)).toHaveProperty("kind");
-    // Of no member that it could be about: "corrupt" alone stops nothing here.
+    // A "corrupt" alarm alone blocks nothing here.
     answered(member, alarm("deactivate", 9));
     answered(member, alarm("activate", 9, "corrupt"));
     expect(answered(member, put("a", "3"))).toMatchObject({ kind: "put" });
   });
 
-  test("go with the member that they are about", () => {
+  test("are removed with their member", () => {
     const member = new Member();
     answered(member, add(9));
     answered(member, alarm("activate", 9));
@@ -104,7 +104,7 @@ describe("alarms", () => {
     expect(answered(member, put("a"))).toMatchObject({ kind: "put" });
   });
 
-  test("change the state hash, by what they are and whether they stand", () => {
+  test("change the state hash, by their identity and whether they are active", () => {
     const hashes = [
       [],
       [alarm("activate", 9)],

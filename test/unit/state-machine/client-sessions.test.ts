@@ -1,6 +1,7 @@
 /**
- * Client sessions: what is sent twice is applied once, what is not known or was acknowledged is never applied, and all
- * members agree on it, whoever was restarted, whoever waited for a result.
+ * Client sessions (thesis 6.3). A duplicate write is applied once. A write from an unknown client, or with an
+ * acknowledged sequence number, is never applied. All members agree, whichever of them restarted or waited for a
+ * result.
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -39,7 +40,7 @@ const told = ({ outcome }: Applied): object =>
     ? show(outcome.result)
     : { code: outcome.error.code, outcome: outcome.error.outcome, details: outcome.error.details };
 
-/** What the state holds. The other figures count from the start of the process. */
+/** The metrics that derive from the state. The others count from the start of the process. */
 function figures({ machine }: Member): object {
   const { clients, operations, resultBytes } = machine.metrics.clientSessions;
   return { clients, operations, resultBytes };
@@ -58,14 +59,14 @@ class Pair {
     return answered;
   }
 
-  /** The client's id. */
+  /** Registers a client and returns its id. */
   register(): number {
     const answered = this.apply({ kind: "clientRegister" });
     expect(answered).toEqual({ kind: "register", clientId: this.first.machine.applied.index });
     return this.first.machine.applied.index;
   }
 
-  /** The second member restarts; the sessions come back as they were. */
+  /** Restarts the second member, and checks that its sessions are unchanged. */
   restart(): void {
     this.second.reload();
     expect(figures(this.second)).toEqual(figures(this.first));
@@ -95,7 +96,7 @@ describe("a write of a registered client", () => {
     ["refusal", put("a", "", { lease: leaseId(9) }), { code: "LEASE_NOT_FOUND", outcome: "rejected" }],
     ["refused revoke", { kind: "leaseRevoke", id: leaseId(9) }, { code: "LEASE_NOT_FOUND", details: { leaseId: 9n } }],
   ];
-  test.each(results)("is applied once, and its repetition has the first answer: %s", (_, command, expected) => {
+  test.each(results)("is applied once, and its retry gets the first response: %s", (_, command, expected) => {
     const pair = new Pair();
     const client = pair.register();
     pair.apply(put("a", "1"));
@@ -105,23 +106,23 @@ describe("a write of a registered client", () => {
     pair.apply({ kind: "leaseGrant", id: leaseId(9), ttl: 5 });
     pair.restart();
     expect(pair.apply(command, of(client, 1))).toEqual(first);
-    // What is repeated is known by its number, whatever it says.
+    // A duplicate is recognized by its sequence number, whatever its content.
     expect(pair.apply(put("b"), of(client, 1))).toEqual(first);
     expect(pair.revision()).toBe(after);
     expect(pair.first.machine.metrics.clientSessions).toMatchObject({ operations: 1, hits: 2, registrations: 1 });
   });
 
-  test("without a number it is applied each time, as in etcd", () => {
+  test("without a sequence number is applied each time, as in etcd", () => {
     const pair = new Pair();
     pair.register();
     expect(pair.apply(put("a"))).toEqual({ kind: "put", revision: 2, prevKv: undefined });
     expect(pair.apply(put("a"))).toEqual({ kind: "put", revision: 3, prevKv: undefined });
   });
 
-  test("under an id that nobody registered is never applied", () => {
+  test("with an unregistered client id is never applied", () => {
     const pair = new Pair();
     pair.apply(put("a"));
-    // Of an entry that exists, and registers nobody.
+    // Id 1 is the index of an entry that exists but is not a registration.
     for (const id of [1, 99]) {
       expect(pair.apply(put("b"), of(id, 1))).toEqual({
         code: "CLIENT_SESSION_EXPIRED",
@@ -142,7 +143,7 @@ describe("a write of a registered client", () => {
     for (const sequence of [1, 4]) {
       expect(pair.apply(put("b"), of(client, sequence, 1))).toMatchObject({ code: "DUPLICATE_SEQUENCE" });
     }
-    // Its own number is acknowledged with it: it cannot be meant.
+    // The write acknowledges its own sequence number, so it cannot be valid.
     expect(pair.apply(put("b"), of(client, 6, 7))).toMatchObject({ code: "DUPLICATE_SEQUENCE" });
     expect(pair.revision()).toBe(after);
     expect(pair.first.machine.metrics.clientSessions.operations).toBe(0);
@@ -156,7 +157,7 @@ describe("a write of a registered client", () => {
     expect(pair.apply(put("a"), of(client, 3))).toMatchObject({ revision: 2 });
   });
 
-  test(`is refused ${INFLIGHT_WRITES_MAX} sequences from the lowest open one on, and taken once that has moved`, () => {
+  test(`is rejected ${INFLIGHT_WRITES_MAX} sequences above the lowest open one, and accepted once that advances`, () => {
     const pair = new Pair();
     const client = pair.register();
     for (let sequence = 1; sequence <= INFLIGHT_WRITES_MAX; sequence++) pair.apply(put("a"), of(client, sequence));
@@ -199,7 +200,7 @@ describe("a write of a registered client", () => {
     expect(told(other.apply(command, 1_000, undefined, true, of(1, 1)))).toMatchObject({ deleted: 20 });
   });
 
-  test("what its caller does to the answer changes no later one", () => {
+  test("returns a response that its caller may modify without affecting retries", () => {
     const member = new Member();
     member.apply({ kind: "clientRegister" });
     member.apply(put("a", "1"));
@@ -214,16 +215,16 @@ describe("a write of a registered client", () => {
   });
 });
 
-describe("a result that is too long to keep", () => {
+describe("a result that is too large to cache", () => {
   const notKept = (at: number): object => ({ code: "RESULT_EVICTED", outcome: "applied", details: { revision: at } });
 
-  test(`up to ${RESULT_BYTES_MAX} bytes it is kept, and beyond it is not`, () => {
+  test(`is one above ${RESULT_BYTES_MAX} bytes`, () => {
     const lengthOf = (pair: Pair): number => pair.first.machine.metrics.clientSessions.resultBytes;
     const pair = new Pair();
     const client = pair.register();
     pair.apply(put("a", "x".repeat(1_000)));
     pair.apply(put("a", "", { prevKv: true }), of(client, 1));
-    // What is not the value's: with a long value, two bytes more for its length at the most.
+    // The overhead besides the value. A large value needs at most two more bytes for its length.
     const overhead = lengthOf(pair) - 1_000;
     const longest = RESULT_BYTES_MAX - overhead;
     const told: unknown[] = [];
@@ -239,7 +240,7 @@ describe("a result that is too long to keep", () => {
     expect(told).toEqual([expect.objectContaining({ kind: "put" }), notKept(pair.revision())]);
   });
 
-  test("of many small parts, of few large ones, and of more than a member builds that nobody waits on", () => {
+  test("with many small parts, a few large ones, or more than a member builds without a waiting caller", () => {
     const parts: readonly (readonly [number, number])[] = [
       [1_500, 1],
       [2_100, 1],
@@ -257,7 +258,7 @@ describe("a result that is too long to keep", () => {
     }
   });
 
-  test("of a put over a value that is longer than what a member builds that nobody waits on", () => {
+  test("of a put over a value larger than a member builds without a waiting caller", () => {
     const pair = new Pair();
     const client = pair.register();
     pair.apply(put("a", "v".repeat(1_100_000)));
@@ -268,7 +269,7 @@ describe("a result that is too long to keep", () => {
     expect(pair.second.machine.clientSessions.record(client)).toEqual(pair.first.machine.clientSessions.record(client));
   });
 
-  test("of a transaction that was too large to answer at all", () => {
+  test("of a transaction that was too large to respond to at all", () => {
     const pair = new Pair();
     const client = pair.register();
     for (let i = 0; i < 70; i++) pair.apply(put(`k${i}`, "v".repeat(500_000)));
@@ -284,7 +285,7 @@ describe("a result that is too long to keep", () => {
 });
 
 describe("expiry", () => {
-  test("forgets a silent client, and what it writes then is refused", () => {
+  test("removes an idle client, and rejects its later writes", () => {
     const pair = new Pair();
     const client = pair.register();
     pair.apply(put("a"), of(client, 4));
@@ -297,7 +298,7 @@ describe("expiry", () => {
     expect([...pair.second.state.records.keys()].filter((key) => key[0] === "\x05")).toEqual([]);
   });
 
-  test("does nothing in another term than the leader's who proposed it", () => {
+  test("has no effect outside the term of the leader that proposed it", () => {
     const pair = new Pair();
     const client = pair.register();
     const clients = [{ id: client, lastSequence: 0 }];
@@ -305,7 +306,7 @@ describe("expiry", () => {
     expect(pair.apply(put("a"), of(client, 1))).toMatchObject({ kind: "put" });
   });
 
-  test("spares a client that wrote meanwhile, and one that is gone already", () => {
+  test("skips a client that wrote meanwhile, and one that is already gone", () => {
     const pair = new Pair();
     const [silent, busy] = [pair.register(), pair.register()];
     pair.apply(put("a"), of(busy, 1));
@@ -315,7 +316,7 @@ describe("expiry", () => {
     expect(pair.apply(put("a"), of(busy, 1))).toMatchObject({ kind: "put", revision: 2 });
   });
 
-  test("finds the silent ones in the order of their silence, those of refused writes not among them", () => {
+  test("finds idle clients longest idle first, and rejected writes do not count as activity", () => {
     const pair = new Pair();
     const [a, b, c] = [pair.register(), pair.register(), pair.register()] as [number, number, number];
     pair.apply(put("a"), of(a, 1));
@@ -345,11 +346,11 @@ type Move =
   | {
       readonly kind: "write";
       readonly client: number;
-      /** From the client's highest sequence; and of the lowest one, from its own. */
+      /** `ahead` is relative to the client's highest sequence, and `acknowledges` to its lowest unacknowledged one. */
       readonly ahead: number;
       readonly acknowledges: number;
       readonly answer: Answer;
-      /** It shares the entry of the request before. */
+      /** The request shares the entry of the previous request. */
       readonly joins: boolean;
     }
   | { readonly kind: "expire"; readonly client: number; readonly stale: boolean }
@@ -389,7 +390,7 @@ interface ModelOperation {
 }
 interface ModelClient {
   readonly id: number;
-  /** The moment of its last request: moments count requests, whatever entries they share. */
+  /** The logical time of its last request. This time counts requests, not entries. */
   lastIndex: number;
   lastSequence: number;
   lowest: number;
@@ -458,13 +459,13 @@ class Model {
   }
 }
 
-/** Where a request stands in the log. */
+/** A request's position in the log. */
 interface Place {
   readonly index: number;
   readonly position: number;
 }
 
-/** Client sessions and their records; what a request does stands in the move, and its moment is its revision. */
+/** Client sessions and their records. The move defines a request's result, and its logical time is its revision. */
 class Subject {
   state = new MemoryState();
   hash = new StateHash();
@@ -528,7 +529,7 @@ function textOf(result: Result): string {
 const answerText = (index: number, answer: Answer): string =>
   answer.kind === "refused" ? "KEY_NOT_FOUND" : textOf(resultOf(index, answer));
 
-/** As a session counts it: the bytes of the encoded result. */
+/** The size as a session counts it: the bytes of the encoded result. */
 function sizeOf(index: number, answer: Answer): number {
   const alone = new ClientSessions(new MemoryState(), new StateHash());
   alone.register(1, 0);
@@ -547,7 +548,7 @@ function sizeOf(index: number, answer: Answer): number {
   return form === RESULT_FORM.evicted ? RESULT_BYTES_MAX + 1 : alone.metrics.resultBytes;
 }
 
-test(`client sessions do what the model does, and restarted ones agree with those that run on (seed ${seed})`, () => {
+test(`client sessions match the model, and restarted ones agree with running ones (seed ${seed})`, () => {
   fc.assert(
     fc.property(fc.array(move, { maxLength: 60 }), (moves) => {
       const model = new Model();
@@ -622,7 +623,7 @@ function lastOf(model: Model, id: number): number {
   return model.clients.find((each) => each.id === id)!.lastIndex;
 }
 
-test("a repetition in the entry of its original gets the original's answer, and nothing is applied twice", () => {
+test("a retry in the same entry as its original gets the original's response, and is not applied twice", () => {
   const member = new Member();
   const clientId = (member.apply({ kind: "clientRegister" }).outcome as { result: { clientId: number } }).result
     .clientId;
@@ -640,7 +641,7 @@ test("a repetition in the entry of its original gets the original's answer, and 
 });
 
 describe("bounds", () => {
-  test("when results are too many the oldest are dropped, whoever's they are, and their numbers are not", () => {
+  test("evicts the oldest results of any client when full, but keeps their sequence numbers", () => {
     const subject = new Subject();
     subject.clientSessions.register(1, 0);
     subject.clientSessions.register(2, 0);
@@ -654,14 +655,14 @@ describe("bounds", () => {
     expect(subject.write(11, of(1, 2), { kind: "put" })).toBe(results[2]!.replace("fresh ", ""));
   });
 
-  test("of one entry's results the first goes first, also after a restart", () => {
+  test("evicts the results of one entry in order, also after a restart", () => {
     const subject = new Subject();
     subject.clientSessions.register(1, 0);
     subject.clientSessions.register(2, 0);
     const size = 150;
     subject.write(3, of(2, 1), { kind: "result", size }, { index: 3, position: 0 });
     subject.write(4, of(1, 1), { kind: "result", size }, { index: 3, position: 1 });
-    // Client 2 was heard last, so a restart meets the results of client 1 first.
+    // Client 2 was active last, so a restart loads the results of client 1 first.
     subject.write(5, of(2, 2), { kind: "put" }, { index: 3, position: 2 });
     subject.restart();
     subject.write(6, of(1, 2), { kind: "result", size }, { index: 4, position: 0 });
@@ -669,7 +670,7 @@ describe("bounds", () => {
     expect(forms).toEqual(["RESULT_EVICTED 3", "put 4 150"]);
   });
 
-  test("one client too many, and the one that was silent for longest is forgotten", () => {
+  test("evicts the longest idle client when there is one too many", () => {
     const subject = new Subject();
     for (const index of [1, 2, 3]) subject.clientSessions.register(index, 0);
     subject.write(4, of(1, 1), { kind: "put" });

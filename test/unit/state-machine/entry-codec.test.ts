@@ -118,7 +118,7 @@ const envelope: fc.Arbitrary<Envelope> = fc
   )
   .map(([one, client]) => ({ ...one, ...client }));
 
-/** What decoding gives for it: what is false or undefined is left out. */
+/** The value as decoding returns it: false and undefined fields are omitted. */
 function plain<T>(value: T): T {
   if (Array.isArray(value)) return value.map(plain) as T;
   if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return value;
@@ -128,7 +128,7 @@ function plain<T>(value: T): T {
   return Object.fromEntries(said.map(([name, part]) => [name, plain(part)])) as T;
 }
 
-/** Named, or the codec's own: nothing else may come out of bytes from outside. */
+/** Untrusted bytes may cause only a `StoreError` or the codec's own error. */
 function decodeOr(data: Uint8Array): Envelope | "refused" {
   try {
     return decodeEnvelope(data);
@@ -139,7 +139,7 @@ function decodeOr(data: Uint8Array): Envelope | "refused" {
 }
 
 describe("the proposer", () => {
-  test("applies what the entry's bytes say, whatever becomes of the object that it was handed", () => {
+  test("applies the entry's bytes, whatever happens to the object that it was given", () => {
     fc.assert(
       fc.property(envelope, (one) => {
         const given = structuredClone(one);
@@ -156,7 +156,7 @@ describe("the proposer", () => {
     ["a number beyond 2^53 - 1", { kind: "leaseGrant", id: leaseId(1), ttl: 2 ** 53 }],
     ["an unknown kind", { kind: "another" }],
     ["a member that no id names", { kind: "memberRemove", id: 0n }],
-  ])("hands over no entry that would stop the members that apply it: %s", (_, command) => {
+  ])("proposes no entry that would stop the members that apply it: %s", (_, command) => {
     const numbers = { clientId: 0, sequence: 0, lowestUnacknowledged: 0 };
     const given = { proposer: memberId(1n), incarnation: 1, ref: 1, ...numbers, user: 0 };
     expect(() => sealEnvelope({ ...given, command: command as Command })).toThrow(
@@ -193,7 +193,7 @@ test("golden bytes of the commands", () => {
   expectGoldenLines("commands", { ...Object.fromEntries(lines), "compact, numbered": bytesOfNumbered });
 });
 
-test("a request that a client sent goes into the log as it is", () => {
+test("a client's request bytes go into the log unchanged", () => {
   fc.assert(
     fc.property(put, (request) => {
       const sent = Uint8Array.from(encodeRequest(request));
@@ -206,7 +206,7 @@ test("a request that a client sent goes into the log as it is", () => {
 });
 
 describe("round trip", () => {
-  test(`decode after encode is identity, but for what says nothing (seed ${seed})`, () => {
+  test(`decode after encode is the identity, except for empty fields (seed ${seed})`, () => {
     fc.assert(
       fc.property(envelope, (one) => {
         const data = encodeEnvelope(one);
@@ -238,8 +238,8 @@ describe("round trip", () => {
   });
 });
 
-describe("bytes from outside", () => {
-  test(`no beginning of an envelope is one, and nothing may follow it (seed ${seed})`, () => {
+describe("untrusted bytes", () => {
+  test(`a truncated envelope, or one with trailing bytes, is rejected (seed ${seed})`, () => {
     fc.assert(
       fc.property(envelope, fc.uint8Array({ minLength: 1, maxLength: 9 }), (one, more) => {
         const data = encodeEnvelope(one);
@@ -250,7 +250,7 @@ describe("bytes from outside", () => {
     );
   });
 
-  test(`changed bytes are refused or mean something else, which goes round again (seed ${seed})`, () => {
+  test(`modified bytes are rejected, or decode to something that round-trips (seed ${seed})`, () => {
     let meant = 0;
     fc.assert(
       fc.property(
@@ -270,7 +270,7 @@ describe("bytes from outside", () => {
     expect(meant).toBeGreaterThan(100);
   });
 
-  test(`noise is refused (seed ${seed})`, () => {
+  test(`random bytes are rejected (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
@@ -288,13 +288,13 @@ describe("bytes from outside", () => {
   test.each([
     ["version", 0],
     ["command", 27],
-  ])("a newer %s says so", (_name, at) => {
+  ])("a newer %s is FORMAT_TOO_NEW", (_name, at) => {
     const data = encodeEnvelope(envelopeOf({ kind: "compact", revision: 1 }));
     data[at] = 99;
     expect(() => decodeEnvelope(data)).toThrow(expect.objectContaining({ code: "FORMAT_TOO_NEW" }));
   });
 
-  test("so does a newer operation of a transaction", () => {
+  test("a newer transaction operation is FORMAT_TOO_NEW", () => {
     const inner: RequestOp = { kind: "deleteRange", key: bytes("k") };
     const data = encodeEnvelope(envelopeOf({ kind: "txn", compare: [], success: [inner], failure: [] }));
     data[data.length - 5] = 77;
@@ -303,7 +303,7 @@ describe("bytes from outside", () => {
 });
 
 describe("encodeEnvelope", () => {
-  test("refuses numbers that the format cannot hold", () => {
+  test("rejects numbers that the format cannot hold", () => {
     const wrong =
       (more: Partial<Envelope>): (() => void) =>
       () =>
@@ -324,7 +324,7 @@ const putOf = (key: string, size = 1): Command & RequestOp => ({
 });
 
 describe("an entry", () => {
-  test(`gives back its envelopes, and nothing that is shorter or longer is one (seed ${seed})`, () => {
+  test(`round-trips its envelopes, and is rejected if truncated or extended (seed ${seed})`, () => {
     const slab = new Slab();
     fc.assert(
       fc.property(fc.array(fc.nat(500), { minLength: 1, maxLength: 20 }), fc.nat(), (sizes, cut) => {
@@ -353,7 +353,7 @@ describe("an entry", () => {
     expect(entry.buffer).not.toBe(envelope.buffer);
   });
 
-  test.each([0, 1, GROUP_REQUESTS_MAX + 1, 0xffff_ffff])("is no group of %i", (count) => {
+  test.each([0, 1, GROUP_REQUESTS_MAX + 1, 0xffff_ffff])("cannot be a batch of %i", (count) => {
     const head = new Uint8Array(5);
     head[0] = 2;
     new DataView(head.buffer).setUint32(1, count);
@@ -361,7 +361,7 @@ describe("an entry", () => {
   });
 });
 
-test("only what is short shares an entry", () => {
+test("only small commands share an entry", () => {
   const key = bytes("k");
   const txn = (...success: RequestOp[]): Command & RequestOp => ({ kind: "txn", compare: [], success, failure: [] });
   const shared: Command[] = [
@@ -386,6 +386,6 @@ test("only what is short shares an entry", () => {
   ];
   expect(shared.map((command) => canBatch(command, 16_383))).toEqual([true, true, true]);
   expect(alone.map((command) => canBatch(command, 40))).toEqual(alone.map(() => false));
-  // A copy of a long one into the group would cost more than an entry.
+  // Copying a large command into the batch would cost more than an extra entry.
   expect(shared.map((command) => canBatch(command, 16_384))).toEqual([false, false, false]);
 });

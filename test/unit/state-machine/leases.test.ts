@@ -1,4 +1,4 @@
-/** Leases as entries of the log: what they hold, what goes with them, and what an entry of another term may not do. */
+/** Leases in the state machine: their keys, what a revoke deletes, and what an entry of another term may not do. */
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId, logIndex, term } from "../../../src/base/ids.ts";
 import type { PutRequest, RequestOp } from "../../../src/protocol/requests.ts";
@@ -36,7 +36,7 @@ const live = (member: Member): string[] => {
   return result.kind === "range" ? result.kvs.map(({ key }) => text(key)) : [];
 };
 
-/** As `told`, and the same again after a restart from what was recorded before. */
+/** Runs `check`, and runs it again after a restart from the stored records. */
 function everywhere(member: Member, check: () => void): void {
   check();
   member.reload();
@@ -44,7 +44,7 @@ function everywhere(member: Member, check: () => void): void {
 }
 
 describe("grant", () => {
-  test("answers id and TTL, and moves no revision", () => {
+  test("returns id and TTL, and creates no revision", () => {
     const member = new Member();
     expect(told(member, grant(ONE))).toEqual({ kind: "leaseGrant", revision: 1, id: ONE, ttl: 60 });
     expect(member.machine.revision).toBe(1);
@@ -55,7 +55,7 @@ describe("grant", () => {
     ["an id that is taken", grant(ONE), { error: "LEASE_EXISTS", details: { leaseId: ONE } }],
     ["a TTL too large", grant(OTHER, 9_000_000_001), { error: "LEASE_TTL_TOO_LARGE", details: {} }],
     ["no id", grant(leaseId(0)), { error: "LEASE_NOT_FOUND", details: { leaseId: 0n } }],
-  ])("refuses %s and changes nothing", (_name, command, refusal) => {
+  ])("rejects %s and changes nothing", (_name, command, refusal) => {
     const member = new Member();
     told(member, grant(ONE));
     const before = new Map(member.state.records);
@@ -109,7 +109,7 @@ describe("revoke", () => {
     return member;
   };
 
-  test.each([1, 2, 1_000])("deletes its keys in one revision, in the order of their bytes (slices of %i)", (slice) => {
+  test.each([1, 2, 1_000])("deletes its keys in one revision, in byte order (slices of %i)", (slice) => {
     const member = full();
     const { revision } = member.machine;
     expect(told(member, revoke(ONE), slice)).toEqual({ kind: "leaseRevoke", revision: revision + 1 });
@@ -121,14 +121,14 @@ describe("revoke", () => {
     expect(member.state.records.has(nameOf(ONE))).toBe(false);
   });
 
-  test("without keys moves no revision, of an unknown one is refused", () => {
+  test("creates no revision without keys, and is rejected for an unknown lease", () => {
     const member = new Member();
     told(member, grant(ONE));
     expect(told(member, revoke(ONE))).toEqual({ kind: "leaseRevoke", revision: 1 });
     expect(told(member, revoke(ONE))).toEqual({ error: "LEASE_NOT_FOUND", details: { leaseId: ONE } });
   });
 
-  test("of an empty lease only changes nothing while there are keys on it", () => {
+  test("with ifEmpty changes nothing while the lease has keys", () => {
     const member = full();
     const ifEmpty: Command = { kind: "leaseRevoke", id: ONE, ifEmpty: true };
     const { revision } = member.machine;
@@ -139,7 +139,7 @@ describe("revoke", () => {
     everywhere(member, () => expect([live(member), member.machine.lessor.list()]).toEqual([["stays"], []]));
   });
 
-  test("an expiry's is marked, in the history and in what is stored", () => {
+  test("by expiry is marked in the history and in the stored records", () => {
     const member = full();
     const at = member.machine.revision + 1;
     expect(told(member, revoke(ONE, 1))).toMatchObject({ revision: at });
@@ -149,7 +149,7 @@ describe("revoke", () => {
     expect([...member.machine.history.changesAt(at + 1)!]).toEqual([expect.not.objectContaining({ expired: true })]);
   });
 
-  test("an expiry's in an entry of another term changes nothing (B49)", () => {
+  test("by expiry changes nothing in an entry of another term (B49)", () => {
     const member = full();
     const { revision } = member.machine;
     const index = logIndex(member.machine.applied.index + 1);
@@ -160,7 +160,7 @@ describe("revoke", () => {
     expect([member.machine.revision, keysOf(member, ONE).length]).toEqual([revision, 5]);
   });
 
-  test("a new lease under the same id knows nothing of the old one's keys", () => {
+  test("a new lease with the same id has none of the old one's keys", () => {
     const member = full();
     told(member, revoke(ONE));
     told(member, grant(ONE, 5));
@@ -178,7 +178,7 @@ describe("checkpoint", () => {
     checkpoints: ids.map((id) => ({ id, remainingTtl })),
   });
 
-  test("survives a restart, passes over what has ended, and is cleared by the TTL", () => {
+  test("survives a restart, skips missing leases, and is cleared by the full TTL", () => {
     const member = new Member();
     told(member, grant(ONE));
     const remaining = (): number => member.machine.lessor.lookup(ONE)!.remainingTtl;
@@ -196,7 +196,7 @@ describe("checkpoint", () => {
   });
 });
 
-test("the state hash tells leases, what they have left, and their ends apart", () => {
+test("the state hash distinguishes leases, their remaining TTLs, and how they ended", () => {
   const hashOf = (...commands: Command[]): string => {
     const member = new Member();
     for (const command of commands) told(member, command);
@@ -219,12 +219,12 @@ test("the state hash tells leases, what they have left, and their ends apart", (
     hashOf(grant(ONE), put("a", ONE), revoke(ONE)),
     hashOf(grant(ONE), put("a", ONE), revoke(ONE, 1)),
   ];
-  // A revoke of nothing is the same whoever found it due: the mark is on keys.
+  // Revoking an empty lease gives the same hash with or without expiry, because the mark is on the keys.
   expect(hashes[6]).toBe(hashes[7]);
   expect(new Set(hashes).size).toBe(hashes.length - 1);
 });
 
-test("a key that names a lease which is not there is STATE_CORRUPT", () => {
+test("a key that refers to a missing lease is STATE_CORRUPT", () => {
   const member = new Member();
   told(member, grant(ONE));
   told(member, put("a", ONE));

@@ -6,12 +6,12 @@ import { encodeClient } from "../../../src/state-machine/records.ts";
 import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
 import { bytes, Member } from "../../support/state.ts";
 
-test("a state is loaded in slices, keys and leases alike, and is the same as in one go", () => {
+test("loading keys and leases in time slices gives the same state as loading at once", () => {
   const member = new Member();
   member.apply({ kind: "leaseGrant", id: leaseId(7), ttl: 60 });
   const put = (i: number): PutRequest => ({
     kind: "put",
-    // In no order.
+    // Unsorted.
     key: bytes(`k${(i * 7_919) % 3_001}`),
     value: bytes("v"),
     ...(i % 2 === 0 ? { lease: leaseId(7) } : {}),
@@ -40,11 +40,11 @@ test("a state is loaded in slices, keys and leases alike, and is the same as in 
     expect(names(machine)).toEqual(names(member.machine));
     break;
   }
-  // Keys find their places as their records come. What is left is to join the 1,500 that have a lease with it.
+  // Keys are indexed as their records arrive. All that remains is to attach the 1,500 leased keys to their lease.
   expect(slices).toBe(3);
 });
 
-test("the clientSessions is loaded in slices too, and written in parts before a flush has all of it to write at once", () => {
+test("client sessions are also loaded in slices, and written in parts rather than all at the flush", () => {
   const member = new Member();
   const clients = 1_200;
   const ids: number[] = [];

@@ -1,6 +1,6 @@
 /**
- * The replicated machine: the same log gives the same results and the same state hash, however it is sliced, restarted,
- * compacted or shipped.
+ * The replicated state machine is deterministic: the same log gives the same results and the same state hash, however
+ * it is sliced, restarted, compacted or transferred.
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -43,7 +43,7 @@ const everything = (revision = 0): RangeRequest => ({
 
 const shown = ({ outcome }: Applied): object => (outcome.ok ? show(outcome.result) : { error: outcome.error.code });
 
-/** Key-values that an answer holds. */
+/** The number of key-values in a result. */
 function kvsIn(result: Result): number {
   switch (result.kind) {
     case "put":
@@ -63,7 +63,7 @@ function writes(request: Request): request is Extract<Request, { kind: "put" | "
   return ["put", "deleteRange", "txn", "compact"].includes(request.kind);
 }
 
-/** Of the leases that the programs' puts name, -1 and 1, and one that none does. Entries have term 1. */
+/** The leases that the programs' puts use, -1 and 1, and one unused lease. Entries have term 1. */
 const lease = fc.constantFrom(leaseId(-1), leaseId(1), leaseId(2));
 const leaseCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 4, arbitrary: fc.record({ kind: fc.constant("leaseGrant" as const), id: lease, ttl: fc.nat(9) }) },
@@ -92,7 +92,7 @@ const alarmCommand: fc.Arbitrary<Command> = fc.record({
   alarm: fc.constant("nospace" as const),
 });
 
-/** What a log may hold: whatever of a program writes, whether or not it passes the request checks; and memberships. */
+/** An arbitrary log: the writes of a program, whether or not they pass validation, and membership changes. */
 const log: fc.Arbitrary<Command[]> = fc
   .tuple(
     program,
@@ -122,7 +122,7 @@ const log: fc.Arbitrary<Command[]> = fc
     return commands;
   });
 
-test("members that are at different entries have the same mark, unless their data differ", () => {
+test("members at different indexes have the same hash checkpoint, unless their data differ", () => {
   const markAfter = (writes: number, first = "a") => {
     const member = new Member();
     for (let i = 0; i < writes; i++) member.apply(put("k", i === 0 ? first : "v"), 100);
@@ -134,7 +134,7 @@ test("members that are at different entries have the same mark, unless their dat
   expect(markAfter(4_097, "b")).not.toEqual(markAfter(4_097));
 });
 
-/** One member that applies everything whole, with what it answered and where it stood after each entry. */
+/** A reference member that applies every entry unsliced, with its results and its state after each entry. */
 function reference(commands: readonly Command[]): {
   readonly answers: object[];
   readonly hashes: string[];
@@ -155,7 +155,7 @@ function reference(commands: readonly Command[]): {
 const slices = (random: RandomSource) => (): number => randomInt(random, 1, 4);
 
 describe("one log, one state", () => {
-  test(`slices of any size give the same answers and hashes, and reads below go on meanwhile (seed ${seed})`, () => {
+  test(`slices of any size give the same results and hashes, and reads continue meanwhile (seed ${seed})`, () => {
     let interrupted = 0;
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
@@ -169,7 +169,7 @@ describe("one log, one state", () => {
           const { keys } = machine.metrics;
           const applied = member.apply(command, slices(random), () => {
             interrupted += 1;
-            // Half-way, nothing shows: neither to readers nor in what is compared between members.
+            // A partly applied entry is invisible, both to readers and in the state hash.
             expect(answer(() => member.ask(everything(), slices(random)))).toEqual(before);
             expect([machine.revision, machine.applied.index, machine.stateHash]).toEqual([revision, i, hashes[i]]);
             expect(machine.metrics.keys).toBe(keys);
@@ -184,7 +184,7 @@ describe("one log, one state", () => {
     expect(interrupted).toBeGreaterThan(300);
   });
 
-  test(`restarts, drops and slices do not show in any hash (seed ${seed})`, () => {
+  test(`restarts, compaction steps and slices do not affect any hash (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
@@ -212,7 +212,7 @@ describe("one log, one state", () => {
           const at = member.machine.applied.index;
           if (random() < 0.3) flushed = { state: member.flushed(), index: at };
           if (random() < 0.2 && crashes++ < 5) {
-            // In the middle of the next entry, as often as not.
+            // Half of the time, crash in the middle of the next entry.
             member.machine.begin({
               index: logIndex(at + 1),
               term: term(1),
@@ -235,7 +235,7 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`O13: a state shipped at any entry, plus the log behind it, is the state of the whole log (seed ${seed})`, () => {
+  test(`a snapshot at any entry plus the rest of the log equals the whole log (O13; seed ${seed})`, () => {
     fc.assert(
       fc.property(log, fc.nat(), fc.integer(), (commands, cut, chance) => {
         const random = prng(chance);
@@ -248,7 +248,7 @@ describe("one log, one state", () => {
         expect(receiver.machine.stateHash).toBe(hashes[at]);
         for (let i = at; i < commands.length; i++) expect(shown(receiver.apply(commands[i]!))).toEqual(answers[i]);
         expect(receiver.machine.stateHash).toBe(hashes[commands.length]);
-        // Both finish dropping: then they hold the very same records.
+        // Once both finish compacting, they hold identical records.
         const whole = new Member(states[commands.length]!.copy(), commands.length);
         for (const member of [whole, receiver]) member.dropAll();
         expect([...receiver.flushed().records].sort()).toEqual([...whole.flushed().records].sort());
@@ -263,7 +263,7 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`requests that share an entry do what they do alone, through crashes in its middle (seed ${seed})`, () => {
+  test(`batched requests behave as they do alone, even with crashes in mid-entry (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
@@ -313,7 +313,7 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`the proposer's decoded form and the others' bytes come to the same (seed ${seed})`, () => {
+  test(`the proposer's decoded form and the followers' bytes give the same state (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, (commands) => {
         const { answers, hashes } = reference(commands);
@@ -333,7 +333,7 @@ describe("one log, one state", () => {
   });
 });
 
-describe("the state hash tells", () => {
+describe("the state hash distinguishes", () => {
   const hashOf = (...commands: Command[]): string => {
     const member = new Member();
     for (const command of commands) member.apply(command);
@@ -351,7 +351,7 @@ describe("the state hash tells", () => {
       hashOf(put("a", "1"), del("x")),
       hashOf(put("a", "1"), { kind: "compact", revision: 1 }),
       hashOf(put("a", "1"), { kind: "compact", revision: 2 }),
-      // Refused, and so unlike a delete of nothing.
+      // Rejected, and so different from a delete of nothing.
       hashOf(put("a", "1"), { kind: "compact", revision: 9 }),
     ];
     expect(new Set(histories).size).toBe(histories.length);
@@ -377,7 +377,7 @@ describe("the state hash tells", () => {
 });
 
 describe("a long entry", () => {
-  test("of thousands of deletes keeps to its slices, and shows only at its end", () => {
+  test("of thousands of deletes stays within its slices, and is visible only at its end", () => {
     const member = new Member();
     for (let i = 0; i < 5_000; i++) member.apply(put(`k${String(i).padStart(5, "0")}`, "v"));
     const { stateHash } = member.machine;
@@ -404,7 +404,7 @@ describe("a long entry", () => {
     expect(member.machine.metrics.keys).toBe(0);
   });
 
-  test("lets compaction go on between its slices, and a range within it reads what is left to read", () => {
+  test("lets compaction run between its slices, and its range reads what is not compacted", () => {
     const member = new Member();
     for (let i = 0; i < 600; i++) member.apply(put(`k${String(i % 300).padStart(3, "0")}`, String(i)));
     member.apply({ kind: "compact", revision: 301 });
@@ -423,8 +423,8 @@ describe("a long entry", () => {
   });
 });
 
-describe("a read under way", () => {
-  test("survives a whole compaction; closed, it answers nothing more", () => {
+describe("a read in progress", () => {
+  test("survives a whole compaction, and cannot be stepped after close", () => {
     const member = new Member();
     for (let i = 0; i < 50; i++) member.apply(put(`k${i % 5}`, String(i)));
     const request = { kind: "range", key: bytes("k"), rangeEnd: bytes("l"), revision: 20 } as const;
@@ -435,7 +435,7 @@ describe("a read under way", () => {
     member.apply({ kind: "compact", revision: 51 });
     expect(member.machine.compactStep(10_000)).toBe(false);
     expect(show(finishRead(one, 1))).toEqual(expected);
-    // The other one still holds the revision.
+    // The other read still pins the revision.
     expect(member.machine.compactStep(10_000)).toBe(false);
     other.close();
     member.dropAll();
@@ -443,7 +443,7 @@ describe("a read under way", () => {
     expect(answer(() => member.ask(request))).toEqual({ error: "COMPACTED" });
   });
 
-  test("that is refused holds nothing", () => {
+  test("that is rejected pins nothing", () => {
     const member = new Member();
     for (let i = 0; i < 5; i++) member.apply(put("k"));
     member.apply({ kind: "compact", revision: 3 });
@@ -465,7 +465,7 @@ describe("results", () => {
   });
   const txn = (...success: TxnRequest["success"]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
 
-  test(`are built only where they are wanted; the state is the same (seed ${seed})`, () => {
+  test(`are built only if a caller waits, and the state is the same (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, (commands) => {
         const { answers, hashes, states } = reference(commands);
@@ -484,7 +484,7 @@ describe("results", () => {
     );
   });
 
-  test("nobody wants: not one record is read, in one slice, however much the ranges span", () => {
+  test("without a waiting caller, ranges of any size read no record and take one slice", () => {
     const member = new Member();
     for (let i = 0; i < 2_000; i++) member.apply(put(`k${i}`, "v"));
     const ranges = Array.from({ length: 120 }, () => range("k", "l"));
@@ -507,12 +507,12 @@ describe("results", () => {
     expect(kvsIn(outcome.result)).toBe(0);
     expect(outcome.result.results).toHaveLength(124);
     expect(outcome.result.results[2]).toEqual({ kind: "range", revision: 2_002, kvs: [], more: false, count: 0 });
-    // Of k5, k50 to k59, k500 to k599 and k5000 on, 111 are there.
+    // 111 keys exist among k5, k50 to k59, k500 to k599 and k5000 onwards.
     expect(outcome.result.results[123]).toMatchObject({ deleted: 111, prevKvs: [] });
     expect([reads, slices]).toEqual([0, 1]);
   });
 
-  test("ranges at bad revisions are refused alike where nobody wants them", () => {
+  test("ranges at invalid revisions are rejected with or without a waiting caller", () => {
     for (const wanted of [true, false]) {
       const member = new Member();
       for (let i = 0; i < 4; i++) member.apply(put("k"));
@@ -542,7 +542,7 @@ describe("results", () => {
       ],
     ],
   ] satisfies [string, () => TxnRequest["success"]][])(
-    "too large with %s: applied, as everywhere, and not answered",
+    "too large with %s: the request is applied as on every member, but has no result",
     (_name, ops) => {
       const filled = (): Member => {
         const member = new Member();
@@ -562,14 +562,14 @@ describe("results", () => {
         others.machine.stateHash,
       ]);
       expect(asked.machine.metrics).toMatchObject({ txns: 1, puts: others.machine.metrics.puts });
-      // The next one has the whole room again.
+      // The next request has the whole result limit again.
       expect(asked.apply(txn(put("y"), range("s", "t"))).outcome).toMatchObject({ ok: true });
     },
   );
 });
 
-describe("what must not happen", () => {
-  test("entries out of order are a broken invariant", () => {
+describe("fatal errors", () => {
+  test("entries out of order violate an invariant", () => {
     const { machine } = new Member();
     const data = new Uint8Array();
     expect(() => machine.step(1)).toThrow(InvariantError);
@@ -581,7 +581,7 @@ describe("what must not happen", () => {
     expect(() => machine.begin({ index: logIndex(1), term: term(1), data, isAwaited: () => true })).toThrow(
       InvariantError,
     );
-    // One left out.
+    // One index is skipped.
     expect(() => machine.begin({ index: logIndex(3), term: term(1), data, isAwaited: () => true })).toThrow(
       InvariantError,
     );
@@ -589,7 +589,7 @@ describe("what must not happen", () => {
     expect(machine.step(1)?.index).toBe(2);
   });
 
-  test("an entry that cannot be read stops the member by name, and changes nothing", () => {
+  test("an undecodable entry stops the member with a specific error, and changes nothing", () => {
     const member = new Member();
     member.apply(put("a"));
     const { stateHash } = member.machine;
@@ -604,17 +604,17 @@ describe("what must not happen", () => {
     expect([member.machine.stateHash, member.machine.applied.index]).toEqual([stateHash, 1]);
   });
 
-  test("a record that the index knows and the state does not is damage, in a read and in a write", () => {
+  test("a record that is in the index but not in the state is corruption, in a read and in a write", () => {
     const member = new Member();
     member.apply(put("a", "1"));
     member.state.delete(revisionKey(2, 0));
     const corrupt = expect.objectContaining({ code: "STATE_CORRUPT" });
     expect(() => member.ask({ kind: "range", key: bytes("a") })).toThrow(corrupt);
-    // Not an answer to the caller: it passes through and stops the node.
+    // Not a response to the caller: the error propagates and stops the node.
     expect(() => member.apply({ kind: "put", key: bytes("a"), value: bytes(""), prevKv: true })).toThrow(corrupt);
   });
 
-  test("a record above the recorded revision is damage", () => {
+  test("a record above the recorded revision is corruption", () => {
     const member = new Member();
     member.apply(put("a"));
     member.apply(put("b"));
@@ -624,7 +624,7 @@ describe("what must not happen", () => {
 });
 
 describe("opening", () => {
-  test("takes its own records, and leaves those of others", () => {
+  test("loads its own records, and ignores others", () => {
     const state = new MemoryState();
     const member = { id: memberId(7n), name: "n", peerUrls: [], clientUrls: [], isLearner: false };
     for (const [key, value] of memberRecords([member])) state.write(key, value);
@@ -635,7 +635,7 @@ describe("opening", () => {
     expect([machine.revision, machine.compactRevision, machine.stateHash]).toEqual([1, -1, "0".repeat(16)]);
   });
 
-  test("keeps the id of the cluster, which the first entry gives", () => {
+  test("keeps the cluster id that the first entry sets", () => {
     const member = new Member();
     expect(member.machine.clusterId).toBe(NO_CLUSTER);
     for (const id of [7n, 8n]) member.apply({ kind: "clusterBootstrap", id: clusterId(id) });
@@ -643,7 +643,7 @@ describe("opening", () => {
     expect(openMachine(member.state, 2).clusterId).toBe(7n);
   });
 
-  test("counts what it does", () => {
+  test("counts its operations", () => {
     const member = new Member();
     member.apply(put("a"));
     member.apply({ kind: "txn", compare: [], success: [put("b"), del("a"), everything()], failure: [] });
@@ -660,7 +660,7 @@ describe("opening", () => {
     expect(member.machine.metrics).toMatchObject({ keys: 1, ...operations, ...leases });
   });
 
-  test("the keys of a state come in any order of age", () => {
+  test("loads keys that were created in any order", () => {
     const member = new Member();
     for (const key of ["m", "\xff", "a", "m", "b"]) member.apply(put(key));
     member.reload();

@@ -1,4 +1,4 @@
-/** Who may join, change and leave, decided from replicated state alone (etcd-semantics 7.1). */
+/** Which members may be added, updated and removed, decided from replicated state alone (etcd-semantics 7.1). */
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId } from "../../../src/base/ids.ts";
 import type { Member as Listed } from "../../../src/protocol/key-value.ts";
@@ -29,7 +29,7 @@ const remove = (id: MemberId): Command => ({ kind: "memberRemove", id });
 const promote = (id: MemberId): Command => ({ kind: "memberPromote", id });
 const update = (id: MemberId, ...peerUrls: string[]): Command => ({ kind: "memberUpdate", id, peerUrls });
 
-/** A and B, static. */
+/** A static cluster of A and B. */
 function cluster(): Member {
   const state = new MemoryState();
   for (const [key, value] of memberRecords([listed(A), listed(B)])) state.write(key, value);
@@ -56,13 +56,13 @@ describe("membership", () => {
     });
   });
 
-  test("lists go by id, unsigned", () => {
+  test("members are sorted by unsigned id", () => {
     const member = cluster();
     run(member, add(BIG), add(memberId(1n)));
     expect(ids(member)).toEqual([1n, A, B, BIG]);
   });
 
-  test("publishing gives a name and addresses; of a stranger it says nothing", () => {
+  test("publishing sets name and URLs, and is ignored for a non-member", () => {
     const member = cluster();
     run(member, add(C), { kind: "memberPublish", id: C, name: "third", clientUrls: ["ws://c"] });
     expect(member.machine.members()[2]).toEqual(listed(C, { name: "third", clientUrls: ["ws://c"] }));
@@ -82,15 +82,15 @@ describe("membership", () => {
     expect(run(member, promote(C))).toBe("MEMBER_NOT_LEARNER");
   });
 
-  test("addresses can be changed, to one's own too", () => {
+  test("peer URLs can be updated, also to the member's current ones", () => {
     const member = cluster();
     expect(run(member, update(A, "ws://new", url(A)))).toMatchObject({ kind: "members" });
     expect(member.machine.members()[0]!.peerUrls).toEqual(["ws://new", url(A)]);
-    // The address given up is free again.
+    // The old URL is free again.
     expect(run(member, update(A, "ws://new"), add(C, { peerUrls: [url(A)] }))).toMatchObject({ kind: "members" });
   });
 
-  test("who is removed never comes back", () => {
+  test("a removed member can never be added again", () => {
     const member = cluster();
     run(member, remove(B));
     expect(ids(member)).toEqual([A]);
@@ -99,7 +99,7 @@ describe("membership", () => {
     member.reload();
     expect([ids(member), [...member.machine.removedMembers]]).toEqual([[A], [B]]);
     expect(run(member, add(B))).toBe("MEMBER_NOT_FOUND");
-    // Its address may serve another.
+    // Another member may reuse its URL.
     expect(run(member, add(C, { peerUrls: [url(B)] }))).toMatchObject({ kind: "members" });
   });
 
@@ -112,7 +112,7 @@ describe("membership", () => {
   });
 });
 
-describe("a veto names its reason and changes nothing", () => {
+describe("a veto gives its reason and changes nothing", () => {
   const learner = (id: MemberId): Command => add(id, { isLearner: true });
   const cases: readonly (readonly [string, readonly Command[], Command, string, string])[] = [
     ["adding who was removed", [remove(B)], add(B), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
@@ -170,7 +170,7 @@ describe("a veto names its reason and changes nothing", () => {
     expect(run(member, learner(C), add(BIG), promote(C), learner(memberId(1n)))).toMatchObject({ kind: "members" });
   });
 
-  test("vetoes and changes alike move the state hash, and no revision", () => {
+  test("both vetoes and changes update the state hash, but not the revision", () => {
     const member = cluster();
     const hashes = new Set([member.machine.stateHash]);
     for (const command of [add(B), add(C), remove(C), remove(C)]) {

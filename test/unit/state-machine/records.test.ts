@@ -93,7 +93,7 @@ describe("golden bytes", () => {
     expect(toHex(alarmKey({ member: member.id, alarm: "corrupt" })), FROZEN).toBe("04" + "00000000000000b2" + "02");
     expect(toHex(encodeAlarm()), FROZEN).toBe("01");
   });
-  test("clients of the request ledger", () => {
+  test("client sessions", () => {
     expect(toHex(clientKey(17)), FROZEN).toBe("05" + "0000000000000011");
     expect(toHex(encodeClient(client)), FROZEN).toBe(
       "01" +
@@ -125,7 +125,7 @@ describe("golden bytes", () => {
       "01" + "0000000000000003" + "0000000000000020" + "0000" + "0000000000000009" + "0000000000000004" + "00000000",
     );
   });
-  test("machine", () => {
+  test("state machine metadata", () => {
     expect(toHex(encodeMeta({ revision: 2 ** 40, compactRevision: -1, hashA: 0xfedcba98, hashB: 1 })), FROZEN).toBe(
       "01" + "0000010000000000" + "0000000000000000" + "fedcba98" + "00000001",
     );
@@ -200,7 +200,7 @@ describe("round trip", () => {
     expect(decodeHead(revisionKey(9, 2), expired)).toEqual(head);
   });
 
-  test(`of clients; and what is cut off, longer or of no known form is refused (seed ${seed})`, () => {
+  test(`of clients; truncated, extended and unknown forms are rejected (seed ${seed})`, () => {
     const position = fc.integer({ min: 0, max: 0xffff });
     const operation = fc.oneof(
       fc.record({
@@ -280,7 +280,7 @@ describe("round trip", () => {
     );
   });
 
-  test(`of the machine's own (seed ${seed})`, () => {
+  test(`of the state machine's metadata (seed ${seed})`, () => {
     const word = fc.integer({ min: 0, max: 0xffff_ffff });
     const compactRevision = fc.integer({ min: -1, max: 2 ** 50 });
     fc.assert(
@@ -319,7 +319,7 @@ describe("round trip", () => {
   });
 });
 
-describe("what was not written so is named, never served", () => {
+describe("an invalid record is reported, never served", () => {
   const key = revisionKey(5, 0);
   const memberAt = memberKey(member.id);
   const alarmAt = alarmKey({ member: member.id, alarm: "nospace" });
@@ -392,7 +392,7 @@ describe("what was not written so is named, never served", () => {
     );
   });
 
-  test(`whatever the bytes, a named error or an answer (seed ${seed})`, () => {
+  test(`any bytes either decode or fail with a specific error (seed ${seed})`, () => {
     const noise = fc.oneof(
       fc.uint8Array({ maxLength: 60 }),
       fc

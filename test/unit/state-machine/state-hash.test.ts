@@ -43,7 +43,7 @@ describe("StateHash", () => {
     expect(ofAllLengths, FROZEN).toBe("48bd4f67c383c5c9");
   });
 
-  test(`bytes are their number and their words, wherever they lie in memory (seed ${seed})`, () => {
+  test(`bytes hash as their length and their words, at any alignment (seed ${seed})`, () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ minLength: 16, maxLength: 600 }),
@@ -65,7 +65,7 @@ describe("StateHash", () => {
     );
   });
 
-  test("the order counts", () => {
+  test("depends on the order", () => {
     const words = (...all: number[]): string =>
       of((hash) => {
         for (const word of all) hash.word(word);
@@ -73,7 +73,7 @@ describe("StateHash", () => {
     expect(words(1, 2)).not.toBe(words(2, 1));
   });
 
-  test("where one text ends and the next begins counts", () => {
+  test("depends on the boundaries between byte strings", () => {
     const texts = (...all: string[]): string =>
       of((hash) => {
         for (const one of all) hash.bytes(bytes(one));
@@ -89,7 +89,7 @@ describe("StateHash", () => {
     expect(new Set(different).size).toBe(different.length);
   });
 
-  test("high halves and signs count", () => {
+  test("depends on high halves and signs", () => {
     const numbers = [
       0,
       1,
@@ -104,7 +104,7 @@ describe("StateHash", () => {
     expect(new Set(numbers.map((one) => of((hash) => hash.number(one)))).size).toBe(numbers.length);
   });
 
-  test(`any one changed bit shows (seed ${seed})`, () => {
+  test(`changes with any single flipped bit (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 40 }), fc.nat(), fc.nat({ max: 7 }), (data, at, bit) => {
         const other = data.slice();
@@ -115,7 +115,7 @@ describe("StateHash", () => {
     );
   });
 
-  test("both halves take part", () => {
+  test("uses both halves", () => {
     const halves = Array.from({ length: 2_000 }, (_, i) => {
       const hash = new StateHash();
       hash.number(i);
@@ -125,7 +125,7 @@ describe("StateHash", () => {
     expect(new Set(halves.map(([, b]) => b)).size).toBe(2_000);
   });
 
-  test("goes on from where it was saved", () => {
+  test("resumes from its saved state", () => {
     const whole = new StateHash();
     whole.bytes(bytes("first"));
     whole.bytes(bytes("second"));

@@ -1,4 +1,4 @@
-/** Rights at the place of a write in the log, where each member checks them anew. */
+/** Authorization at apply time: every member checks a write's permissions again at its position in the log. */
 import { describe, expect, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -9,7 +9,9 @@ import type { Request, RequestOp, TxnRequest } from "../../../src/protocol/reque
 import type { Command, UsersCommand } from "../../../src/state-machine/command.ts";
 import { bytes, Member, PLAIN } from "../../support/state.ts";
 
-/** A member with users on: `ann` may read and write the keys that begin with `a`, `ben` those with `b`. */
+/**
+ * A member with authentication enabled. `ann` may read and write keys that begin with `a`, and `ben` those with `b`.
+ */
 class Cluster extends Member {
   readonly ann: number;
   readonly ben: number;
@@ -37,7 +39,7 @@ class Cluster extends Member {
     this.by(SYSTEM_USER, { kind: "roleGrantPermission", name, permission });
   }
 
-  /** What becomes of the command: OK, or the code of the refusal. */
+  /** Applies the command as `user`. Returns OK, or the error code. */
   by(user: number, command: Command, operation: OperationId = PLAIN): string {
     const { outcome } = this.apply(command, 1_000, () => {}, true, { ...operation, user });
     if (outcome.ok) return "OK";
@@ -48,7 +50,7 @@ class Cluster extends Member {
 
 const put = (key: string, more: object = {}) => ({ kind: "put", key: bytes(key), value: bytes("x"), ...more }) as const;
 
-test("a write is checked by the users of its place in the log", () => {
+test("a write is authorized against the users at its position in the log", () => {
   const cluster = new Cluster();
   expect(cluster.by(cluster.ann, put("a1"))).toBe("OK");
   expect(cluster.by(cluster.ben, put("a1"))).toBe("PERMISSION_DENIED");
@@ -58,7 +60,7 @@ test("a write is checked by the users of its place in the log", () => {
   expect(cluster.machine.revision).toBe(2);
 });
 
-test("a user that is made again under the same name is another one", () => {
+test("a user recreated with the same name is a different user", () => {
   const cluster = new Cluster();
   cluster.by(SYSTEM_USER, { kind: "userDelete", name: "ann" });
   cluster.by(SYSTEM_USER, { kind: "userAdd", name: "ann", hash: "" });
@@ -66,7 +68,7 @@ test("a user that is made again under the same name is another one", () => {
   expect(cluster.by(cluster.ann, put("a1"))).toBe("UNAUTHENTICATED");
 });
 
-test("the end of a role leaves the same state hash on members that have restarted", () => {
+test("deleting a role gives the same state hash on restarted members", () => {
   const [steady, restarted] = [new Cluster(), new Cluster()];
   for (const cluster of [steady, restarted]) {
     cluster.by(SYSTEM_USER, { kind: "userGrantRole", name: "root", role: "a" });
@@ -76,7 +78,7 @@ test("the end of a role leaves the same state hash on members that have restarte
   expect(restarted.machine.stateHash).toBe(steady.machine.stateHash);
 });
 
-describe("a request needs the right to", () => {
+describe("a request is denied without permission", () => {
   const own = put("a1");
   const foreign = put("b1");
   const look = { kind: "range", key: bytes("b1") } as const;
@@ -103,24 +105,24 @@ describe("a request needs the right to", () => {
   });
 });
 
-describe("a write that is repeated", () => {
+describe("a retried write", () => {
   const once = (clientId: number): OperationId => ({ clientId, sequence: 1, lowestUnacknowledged: 1 });
   const registered = (cluster: Cluster, user: number): number => {
     cluster.by(user, { kind: "clientRegister" });
     return cluster.machine.applied.index;
   };
 
-  test("is answered to the user that sent it, and to nobody else", () => {
+  test("returns its response only to the user that sent it", () => {
     const cluster = new Cluster();
     const client = registered(cluster, cluster.ann);
     cluster.by(cluster.ann, put("a1", { prevKv: true }), once(client));
     expect(cluster.by(cluster.ann, put("a1", { prevKv: true }), once(client))).toBe("OK");
     expect(cluster.machine.revision).toBe(2);
-    // He guesses the number of her client, and asks for something that he may do.
+    // Ben guesses the id of Ann's client, and sends a request that he is permitted to make.
     expect(cluster.by(cluster.ben, put("b1"), once(client))).toBe("CLIENT_SESSION_EXPIRED");
   });
 
-  test("is answered though another user has claimed to confirm all writes of the client", () => {
+  test("gets its response even if another user tried to acknowledge all of the client's writes", () => {
     const cluster = new Cluster();
     const client = registered(cluster, cluster.ann);
     cluster.by(cluster.ann, put("a1"), once(client));
@@ -130,7 +132,7 @@ describe("a write that is repeated", () => {
     expect(cluster.machine.revision).toBe(2);
   });
 
-  test("is carried out once its user has the right: the refusal is not kept", () => {
+  test("is applied once its user has permission, because the rejection is not cached", () => {
     const cluster = new Cluster();
     const client = registered(cluster, cluster.ann);
     expect(cluster.by(cluster.ann, put("b1"), once(client))).toBe("PERMISSION_DENIED");
@@ -139,7 +141,7 @@ describe("a write that is repeated", () => {
   });
 });
 
-test("a restart keeps users, rights and the switch", () => {
+test("a restart keeps users, permissions and whether authentication is enabled", () => {
   const cluster = new Cluster();
   const before = cluster.machine.stateHash;
   cluster.reload();

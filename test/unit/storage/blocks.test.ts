@@ -61,7 +61,7 @@ describe("blocks of revisions", () => {
     );
   });
 
-  test(`what is packed is found and told again, but for what was dropped (seed ${seed})`, () => {
+  test(`packed revisions can be found and iterated, except for dropped ones (seed ${seed})`, () => {
     const step = fc.tuple(
       fc.constantFrom(1, 1, 1, 1, 2),
       fc.constantFrom(1, 1, 1, 1, 1, 4),
@@ -157,7 +157,7 @@ describe("blocks of revisions", () => {
     }
   });
 
-  test("a kind of run that a newer version wrote is refused by name", () => {
+  test("rejects a kind of run from a newer version with a specific error", () => {
     const [[key, stored]] = pack([1, 2, 3, 4].map((main) => [main, 0, Uint8Array.of(main)] as const)).records as [
       Stored,
     ];

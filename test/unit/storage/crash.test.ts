@@ -1,7 +1,7 @@
 /**
- * The power fails, or the process is killed, between every two steps of the disk: while a member is born, appends,
- * flushes, releases, receives a snapshot and switches to it, starts again. Whatever was acknowledged is there at the next
- * start, which never refuses: nothing was damaged (B12, B15, B36, B37, design section 5).
+ * Crash consistency. The power fails, or the process is killed, between every two disk steps: while a member is
+ * created, appends, flushes, compacts, receives and installs a snapshot, and restarts. The next startup must find every
+ * acknowledged write. It must never fail, because nothing was corrupted (B12, B15, B36, B37, design section 5).
  */
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
@@ -35,23 +35,23 @@ import {
 
 const seed = testSeed();
 
-/** What a life was told, in the order in which it was told. */
+/** What was acknowledged to the process before it crashed. */
 class Told {
   born = false;
-  /** Entries 1 to `last` were acknowledged, `tried` is the highest that was begun. */
+  /** Entries 1 to `last` were acknowledged. `tried` is the highest entry whose append was started. */
   last = 0;
   tried = 0;
-  /** The lowest base that a restart may have: what was installed, once that was acknowledged. */
+  /** The lowest base that a restart may have: the index of the last acknowledged snapshot install. */
   installed = 0;
   incarnation = 0;
 }
 
 type Story = (disk: Disk, told: Told) => Promise<void>;
 
-/** Records of a leader that is ahead: what a follower must hold after its snapshot. */
+/** The index of the leader's snapshot, whose records a follower must hold after installing it. */
 const SNAPSHOT_AT = 60;
 
-/** A state as a leader streams it. Built once, on a disk of its own. */
+/** The leader's snapshot stream. Built once, on its own disk. */
 let leaderChunks: Promise<Uint8Array[]> | undefined;
 function snapshotChunks(): Promise<Uint8Array[]> {
   leaderChunks ??= (async () => {
@@ -103,7 +103,7 @@ const STORIES: Readonly<Record<string, Story>> = {
     await append(again, told, told.last + 1, told.last + 2);
     await again.state.flush(at(told.last, 1));
     again.wal.compact(at(told.last, 1));
-    // While the records of the past are deleted, the log goes on.
+    // Appends continue while old records are being deleted.
     await append(again, told, told.last + 1, told.last + 3);
     await again.close();
   },
@@ -167,7 +167,7 @@ async function check(disk: MemoryDisk, told: Told): Promise<void> {
     expect(told.born, "the member was born, and is gone").toBe(false);
     await clearCreation(disk);
     expect(await disk.list("")).toEqual([]);
-    // Nothing stands in the way of another birth.
+    // The member can be created again.
     await create(disk);
   }
   const dir = await open(disk);
@@ -193,7 +193,7 @@ describe(`a crash between every two steps (seed ${seed})`, () => {
           try {
             if (!(await crashAt(disk, step, death.strike, (own) => story(own, told)))) break;
             await check(disk, told);
-            // And it lives on: what it did not lose, it does not lose at the next cut either.
+            // The member keeps working, and what survived this crash also survives the next.
             const again = await resume(disk, SMALL);
             const before = again.recovered.entries.at(-1)?.index ?? again.recovered.base.index;
             told.last = before;
@@ -211,7 +211,7 @@ describe(`a crash between every two steps (seed ${seed})`, () => {
     }
   }
 
-  test("lives of chance: many crashes, one disk", async () => {
+  test("survives many random crashes on one disk", async () => {
     for (let round = 0; round < 12; round++) {
       const random = prng(seed + 1000 + round);
       const disk = new MemoryDisk({
@@ -284,7 +284,7 @@ test("after a kill at any moment, at most the loss of the newest record can pass
   }
 });
 
-test("the member of these tests can be told apart from another", () => {
+test("expectRecords detects a missing record", () => {
   const one: Records = new Map(recordsAfter(9));
   one.delete(toHex(Uint8Array.of(7)));
   expect(() => expectRecords(one, 9)).toThrow();

@@ -1,6 +1,7 @@
 /**
- * One wrong byte, a file that is gone or cut short, anywhere in a real directory: a restart finds everything that was
- * acknowledged, or refuses by name, and refuses again the next time. Never a wrong answer (design section 5, B38, N14).
+ * Corruption anywhere in a real data directory: one wrong byte, or a missing or truncated file. A restart either finds
+ * everything that was acknowledged, or fails with a specific error, and fails again the next time. It never serves
+ * wrong data (design section 5, B38, N14).
  */
 import { link, mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -33,7 +34,10 @@ async function listFiles(directory: string, below = ""): Promise<{ path: string;
   return found;
 }
 
-/** Three lives: each opening turns LevelDB's log into a table. The last leaves a long log in both databases. */
+/**
+ * Builds the image in three runs. Each open turns LevelDB's log into a table, and the last run leaves a long log in
+ * both databases.
+ */
 async function build(directory: string): Promise<void> {
   const disk = new NodeDisk(directory);
   await create(disk);
@@ -46,7 +50,7 @@ async function build(directory: string): Promise<void> {
     for (let first = from; first <= to; first += 25) {
       const end = Math.min(first + 24, to);
       await run(dir, first, end);
-      // Not after the last: a restart has something to replay.
+      // Skip the last flush, so that a restart has something to replay.
       if (end < to) await dir.state.flush(at(end, 1));
       if (dir.state.appliedIndex >= releaseTo) dir.wal.compact(at(releaseTo, 1));
     }
@@ -54,7 +58,7 @@ async function build(directory: string): Promise<void> {
   }
 }
 
-/** `undefined` if everything is there, else the code of the refusal. */
+/** `undefined` if everything was recovered, otherwise the error code. */
 async function outcome(directory: string): Promise<string | undefined> {
   try {
     const { last, records } = await restart(new NodeDisk(directory));
@@ -69,25 +73,31 @@ async function outcome(directory: string): Promise<string | undefined> {
 
 let copies = 0;
 
-/** A copy of the image: by links, because LevelDB never writes into a file of an earlier life. `tail` is written in place. */
+/**
+ * Copies the image with hard links, because LevelDB never writes to a file of an earlier run. `tail` is written in
+ * place.
+ */
 async function copyImage(): Promise<string> {
   const directory = join(root, `copy-${copies++}`);
   for (const name of new Set(files.map(({ path }) => dirname(path))))
     await mkdir(join(directory, name), { recursive: true });
   for (const { path } of files) await link(join(image, path), join(directory, path));
-  // A lock belongs to the file, whatever its names.
+  // A lock belongs to the inode, so hard links would share it.
   for (const { path } of files) if (path === "tail" || kindOf(path) === "lock") await own(join(directory, path));
   return directory;
 }
 
-/** Parts `file` from the image. */
+/** Replaces the hard link `file` with a private copy. */
 async function own(file: string): Promise<void> {
   const bytes = await readFile(file);
   await rm(file);
   await writeFile(file, bytes);
 }
 
-/** The outcome after `damage` was done to a copy of the image. A refusal is asked for `twice`: the second start must refuse too. */
+/**
+ * The outcome of a restart after `damage` corrupts a copy of the image. With `twice`, a failed startup must also fail a
+ * second time.
+ */
 async function afterDamage(
   damage: (directory: string) => Promise<void>,
   twice: boolean = true,
@@ -129,7 +139,7 @@ beforeAll(async () => {
   files = await listFiles(image);
 });
 
-/** Flips one bit at a time, spread over the files of a kind. How often each outcome was seen. */
+/** Flips one bit at a time, spread over the files of a kind. Returns the count of each outcome. */
 async function flips(
   kind: string,
   count: number,
@@ -144,7 +154,7 @@ async function flips(
   });
   const seen: Record<string, number> = {};
   const next = cases.values();
-  // Four at a time: most of a start is waiting for the disk.
+  // Run four at a time, since a startup mostly waits for the disk.
   const worker = async (): Promise<void> => {
     for (const { path, size, byte, bit, twice } of next) {
       const code = await afterDamage((directory) => flip(join(directory, path), byte, bit), twice).catch((error) => {
@@ -160,15 +170,15 @@ async function flips(
 
 const anywhere = (random: RandomSource, size: number): number => randomInt(random, 0, size - 1);
 
-describe(`a damaged directory (seed ${seed})`, () => {
-  test("the image is worth damaging, and whole", async () => {
+describe(`a corrupt data directory (seed ${seed})`, () => {
+  test("the image is intact, and has every kind of file", async () => {
     const kinds = ["log", "table", "MANIFEST", "CURRENT", "LOG"].flatMap((kind) => [`wal ${kind}`, `state ${kind}`]);
     for (const kind of [...kinds, "tail"]) expect(filesOf(kind).length, kind).toBeGreaterThan(0);
     expect(filesOf("wal log")[0]!.size).toBeGreaterThan(64 << 10);
     expect(await afterDamage(async () => {})).toBeUndefined();
   });
 
-  // 365 here and 150 below: the number of flips is part of the promise.
+  // 365 flips here and 150 below. The number of flips is part of the guarantee.
   test.each([
     ["wal table", 60, ["WAL_CORRUPT"]],
     ["wal MANIFEST", 30, ["WAL_CORRUPT"]],
@@ -188,7 +198,7 @@ describe(`a damaged directory (seed ${seed})`, () => {
     if (kind === "lock") expect(seen).toEqual({ recovered: count });
   });
 
-  test("150 flips in the last 64 KiB of the log: each is noticed", async () => {
+  test("detects each of 150 flips in the last 64 KiB of the log", async () => {
     const seen = await flips("wal log", 150, (random, size) => size - 1 - randomInt(random, 0, (64 << 10) - 1));
     expect(seen).toEqual({ WAL_CORRUPT: 150 });
   });
@@ -226,7 +236,7 @@ describe(`a damaged directory (seed ${seed})`, () => {
     );
   });
 
-  test("all this was done to copies: the image is what it was", async () => {
+  test("the tests left the original image unchanged", async () => {
     expect(await listFiles(image)).toEqual(files);
     expect(await outcome(image)).toBeUndefined();
   });

@@ -1,4 +1,4 @@
-/** Creation, identity and refusals of a member's directory, on both disks. */
+/** Creating a member's data directory, its identity, and failures to open it, on both disks. */
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
@@ -32,14 +32,14 @@ for (const [name, make] of DISKS) {
       return dir;
     };
 
-    test("is empty before its birth, present after it", async () => {
+    test("is empty before its creation, and present afterwards", async () => {
       expect(await probeDataDir(disk)).toBe("empty");
       await create();
       expect(await probeDataDir(disk)).toBe("present");
       expect(await disk.list("")).toEqual(["state-1", "tail", "wal"]);
     });
 
-    test("is born with a base and a seeded state", async () => {
+    test("is created with a base and a seeded state", async () => {
       const base = { index: logIndex(1), term: term(1) };
       const seeded = (key: number): Promise<void> =>
         createDataDir(disk, { identity, conf, base, seed: [[Uint8Array.of(key), encodeUtf8("first")]], checksum });
@@ -55,7 +55,7 @@ for (const [name, make] of DISKS) {
       expect(state.read(Uint8Array.of(7))).toEqual(encodeUtf8("first"));
     });
 
-    test("is opened once at a time", async () => {
+    test("cannot be opened twice", async () => {
       await create();
       await open();
       await expect(openDataDir(disk, { checksum })).rejects.toMatchObject({ code: "DATA_DIR_IN_USE" });
@@ -64,7 +64,7 @@ for (const [name, make] of DISKS) {
       await open();
     });
 
-    test("a failed opening gives the lock back", async () => {
+    test("releases its lock if opening fails", async () => {
       await create();
       await disk.rename("state-1", "elsewhere");
       await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
@@ -72,7 +72,7 @@ for (const [name, make] of DISKS) {
       await open();
     });
 
-    test("an interrupted birth is cleared away at any of its stages", async () => {
+    test("cleans up a creation that was interrupted at any stage", async () => {
       for (const stage of ["creating", "state", "tail", "a creation that came to nothing"]) {
         await create();
         await disk.rename("wal", "gone");
@@ -87,7 +87,7 @@ for (const [name, make] of DISKS) {
       }
     });
 
-    test("what is left of a member that lost its log is no empty directory", async () => {
+    test("is not empty if a member has only lost its log", async () => {
       await create();
       await disk.remove("wal");
       expect(await probeDataDir(disk)).toBe("present");
@@ -95,18 +95,18 @@ for (const [name, make] of DISKS) {
       await disk.remove("tail");
       expect(await probeDataDir(disk)).toBe("present");
       await disk.rename("state-1", "state-2");
-      // The creation never got as far as a second generation.
+      // An interrupted creation cannot have a second generation.
       await disk.makeDirectory("creating");
       expect(await probeDataDir(disk)).toBe("present");
     });
 
-    test("says whose it is, and counts its starts", async () => {
+    test("reports its identity, and counts its starts", async () => {
       await create();
       dir = await openDataDir(disk, { checksum });
       expect(dir.identity).toEqual({ ...identity, incarnation: 1 });
     });
 
-    test("leftovers of states that are not live are removed, other files are not", async () => {
+    test("removes leftovers of states that are not live, but no other files", async () => {
       await create();
       await (await disk.openDatabase("state-2", { create: true })).close();
       await (await disk.openDatabase("state-3.part", { create: true })).close();
@@ -120,7 +120,7 @@ for (const [name, make] of DISKS) {
       expect(removed).toEqual([{ name: "state-2", live: "state-1" }]);
     });
 
-    test("a refusal deletes nothing", async () => {
+    test("deletes nothing if opening fails", async () => {
       await create();
       await (await disk.openDatabase("state-2", { create: true })).close();
       await disk.remove("state-1");
@@ -129,7 +129,7 @@ for (const [name, make] of DISKS) {
       expect(await disk.list("")).toEqual(["state-2", "tail", "wal"]);
     });
 
-    test("the log names the live state: a switch is one record, and what it replaced is gone at the next start", async () => {
+    test("switches the live state with one log record, and removes the old state at the next start", async () => {
       await create();
       const { wal, state } = await open();
       await wal.append(batch(hard(1, 0), { entries: entries(1, 9, 1) }));
@@ -147,7 +147,7 @@ for (const [name, make] of DISKS) {
       await next.close();
       await dir!.close();
       const again = await open();
-      // N9: the whole old log is gone, above the snapshot's index too.
+      // The whole old log is gone, even above the snapshot's index (N9).
       expect(again.recovered).toMatchObject({ base: at(30, 2), entries: entries(31, 32, 2), hardState: hard(2, 30) });
       expect([again.state.generation, again.state.appliedIndex]).toEqual([2, 30]);
       expect(await disk.list("")).toEqual(["state-2", "tail", "wal"]);

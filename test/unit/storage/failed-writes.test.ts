@@ -1,4 +1,4 @@
-/** A full disk or a failed write stops what wrote, by name, and costs nothing that was acknowledged. */
+/** A full disk or a failed write stops the writer with a specific error, and loses nothing that was acknowledged. */
 import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -30,7 +30,7 @@ async function member(disk: MemoryDisk): Promise<DataDir> {
   return dir;
 }
 
-/** What a restart finds, with the page cache or without. `tried` is the last entry that was begun. */
+/** Checks what a restart finds, with and without the page cache. `tried` is the last entry whose append was started. */
 async function expectAcknowledged(disk: MemoryDisk, acknowledged: number, tried: number): Promise<void> {
   for (const end of [() => disk.release(), () => disk.crash({ keepUnsynced: "none" })]) {
     end();
@@ -43,7 +43,7 @@ async function expectAcknowledged(disk: MemoryDisk, acknowledged: number, tried:
 
 describe(`in memory (seed ${seed})`, () => {
   test.each(CODES.flatMap((code) => (["wal", "tail"] as const).map((path) => [code, path] as const)))(
-    "%s at %s: the append rejects, everything after it too",
+    "%s at %s: the append and all later ones fail",
     async (code, path) => {
       for (let chance = 0; chance < 6; chance++) {
         const disk = newDisk(chance);
@@ -57,22 +57,19 @@ describe(`in memory (seed ${seed})`, () => {
     },
   );
 
-  test.each(CODES)(
-    "%s at a flush: it rejects, what was written stays readable, the log has everything",
-    async (code) => {
-      for (let chance = 0; chance < 6; chance++) {
-        const disk = newDisk(chance);
-        const dir = await member(disk);
-        disk.failNextWrite(code, "state-1");
-        await expect(dir.state.flush(at(LAST, 1))).rejects.toMatchObject({ code });
-        await expect(dir.state.flush(at(LAST, 1))).rejects.toMatchObject({ code });
-        expect(dir.state.read(Uint8Array.of(2, 1))).toBeDefined();
-        await expectAcknowledged(disk, LAST, LAST);
-      }
-    },
-  );
+  test.each(CODES)("%s at a flush: it fails, writes stay readable, and the log has everything", async (code) => {
+    for (let chance = 0; chance < 6; chance++) {
+      const disk = newDisk(chance);
+      const dir = await member(disk);
+      disk.failNextWrite(code, "state-1");
+      await expect(dir.state.flush(at(LAST, 1))).rejects.toMatchObject({ code });
+      await expect(dir.state.flush(at(LAST, 1))).rejects.toMatchObject({ code });
+      expect(dir.state.read(Uint8Array.of(2, 1))).toBeDefined();
+      await expectAcknowledged(disk, LAST, LAST);
+    }
+  });
 
-  test("segments that cannot be made or removed do not stop the log: both are tried again", async () => {
+  test("a failure to create or remove a segment is retried, and does not stop the log", async () => {
     for (const failing of ["begin create database", "begin rename", "begin remove"]) {
       for (let chance = 0; chance < 4; chance++) {
         const disk = newDisk(chance);
@@ -99,7 +96,7 @@ describe(`in memory (seed ${seed})`, () => {
     }
   });
 
-  test("a crash while a segment is made that could not be made before", async () => {
+  test("survives a crash while a failed segment creation is retried", async () => {
     for (let step = 1; step <= 4; step++) {
       for (let chance = 0; chance < 60; chance++) {
         const disk = newDisk(100 * step + chance);
@@ -114,7 +111,7 @@ describe(`in memory (seed ${seed})`, () => {
             if (steps++ < step) return;
             disk.onStep = undefined;
             disk.crash({ keepUnsynced: "prefix" });
-            // Whoever still waits for this life must not reach the next.
+            // Callbacks pending from this run must not reach the next one.
             setImmediate(resolve);
           };
         });
@@ -127,7 +124,7 @@ describe(`in memory (seed ${seed})`, () => {
     }
   });
 
-  test("a start that fails while it makes a segment has ended when it says so: the next one is not disturbed", async () => {
+  test("a startup that fails while creating a segment leaves no work running that could disturb the next", async () => {
     for (let chance = 0; chance < 8; chance++) {
       const disk = new MemoryDisk({
         clock: new FastClock(),
@@ -144,7 +141,7 @@ describe(`in memory (seed ${seed})`, () => {
       disk.onStep = (what, path) => {
         if (what === "begin batch" && path === "wal/1" && isFailing) disk.failNextWrite("DISK_FULL", path);
       };
-      // The segment is full for this start, so it makes the next one beside its first record.
+      // The segment is already full, so this startup creates the next one while it writes its first record.
       await expect(open(disk, SMALL)).rejects.toMatchObject({ code: "DISK_FULL" });
       isFailing = false;
       const again = await resume(disk, SMALL);
@@ -163,7 +160,7 @@ describe(`in memory (seed ${seed})`, () => {
     await expectAcknowledged(disk, LAST, LAST);
   });
 
-  test("a disk that fills up, at every size: the first refusal is by name, nothing acknowledged is lost", async () => {
+  test("a disk that fills up at any size fails with a specific error, and loses nothing acknowledged", async () => {
     for (let room = 0; room < 9_000; room += 450) {
       const disk = newDisk(room);
       await create(disk);
@@ -186,7 +183,7 @@ describe(`in memory (seed ${seed})`, () => {
     }
   });
 
-  test("a birth that fails leaves an empty directory or a member, at every write", async () => {
+  test("a creation that fails at any write leaves an empty directory or a complete member", async () => {
     let births = 0;
     for (let nth = 1; ; nth++) {
       const disk = newDisk(nth);
@@ -228,9 +225,9 @@ describe(`in memory (seed ${seed})`, () => {
     expect(await disk.list("")).toEqual(["state-1", "tail", "wal"]);
   });
 
-  test("a snapshot of many batches is refused whichever of them fails, and nothing of it stays", async () => {
+  test("a snapshot is rejected whichever of its batches fails, and leaves nothing behind", async () => {
     const sender = newDisk();
-    // 4 MiB, where a batch is about one.
+    // 4 MiB. A batch is about 1 MiB.
     const records = Array.from(
       { length: 64 },
       (_, i): StateRecord => [revisionKey(i + 1), new Uint8Array(64 << 10).fill(i)],
@@ -271,37 +268,40 @@ describe(`in memory (seed ${seed})`, () => {
 });
 
 describe("on a real disk", () => {
-  test.each([0.1, 0.4, 0.7])("a received state of which the disk has lost a page is refused (at %s)", async (share) => {
-    const root = temporaryDir();
-    // The state is renamed between its last write and the opening that makes it durable.
-    class LosingDisk extends NodeDisk {
-      override async rename(from: string, to: string): Promise<void> {
-        await super.rename(from, to);
-        const log = join(root, to, readdirSync(join(root, to)).find((name) => name.endsWith(".log"))!);
-        const bytes = readFileSync(log);
-        const page = Math.floor((share * bytes.length) / 4_096) * 4_096;
-        writeFileSync(log, bytes.fill(0, page, page + 4_096));
+  test.each([0.1, 0.4, 0.7])(
+    "a received state is rejected if the disk has lost one of its pages (at %s)",
+    async (share) => {
+      const root = temporaryDir();
+      // The state is renamed between its last write and the opening that makes it durable.
+      class LosingDisk extends NodeDisk {
+        override async rename(from: string, to: string): Promise<void> {
+          await super.rename(from, to);
+          const log = join(root, to, readdirSync(join(root, to)).find((name) => name.endsWith(".log"))!);
+          const bytes = readFileSync(log);
+          const page = Math.floor((share * bytes.length) / 4_096) * 4_096;
+          writeFileSync(log, bytes.fill(0, page, page + 4_096));
+        }
       }
-    }
-    const from = newDisk();
-    const records = Array.from(
-      { length: 5_000 },
-      (_, i): StateRecord => [revisionKey(i + 2), new Uint8Array(900).fill(1)],
-    );
-    await createState(from, "state-1", at(9, 1), records, checksum);
-    const snapshot = (await StateBackend.open({ disk: from, generation: 1, checksum })).snapshot();
-    const disk = new LosingDisk(root);
-    const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(9, 1), checksum });
-    for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk.slice());
-    await expect(receiver.finish().then((state) => state.close())).rejects.toMatchObject({ code: "DISK_FAILED" });
-    expect(await disk.list("")).toEqual([]);
-  });
+      const from = newDisk();
+      const records = Array.from(
+        { length: 5_000 },
+        (_, i): StateRecord => [revisionKey(i + 2), new Uint8Array(900).fill(1)],
+      );
+      await createState(from, "state-1", at(9, 1), records, checksum);
+      const snapshot = (await StateBackend.open({ disk: from, generation: 1, checksum })).snapshot();
+      const disk = new LosingDisk(root);
+      const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(9, 1), checksum });
+      for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk.slice());
+      await expect(receiver.finish().then((state) => state.close())).rejects.toMatchObject({ code: "DISK_FAILED" });
+      expect(await disk.list("")).toEqual([]);
+    },
+  );
 
-  // A limit on the size of files stands for a full disk: LevelDB's log cannot grow. (512-byte blocks.)
+  // A file size limit, in 512-byte blocks, simulates a full disk: LevelDB's log cannot grow.
   test.each([
     ["log", 200],
     ["state", 300],
-  ])("a %s that cannot grow stops by name, and keeps what was acknowledged", async (what, blocks) => {
+  ])("a %s that cannot grow fails with a specific error, and keeps what was acknowledged", async (what, blocks) => {
     const root = temporaryDir();
     const script = fileURLToPath(new URL("./limited-writer.ts", import.meta.url));
     const { stdout } = await promisify(execFile)("sh", [

@@ -1,12 +1,12 @@
 /**
- * A process of its own that appends and flushes until the disk refuses, and says on stdout what was acknowledged: run by
- * failed-writes.test.ts under a limit on the size of files.
+ * A child process that appends and flushes until a write fails, and prints what was acknowledged to stdout.
+ * failed-writes.test.ts runs it under a file size limit.
  */
 import { StoreError } from "../../../src/base/errors.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import { at, create, open, run } from "../../support/storage-member.ts";
 
-// Without a handler the limit ends the process; with one, the write fails.
+// Without a handler the limit kills the process. With one, the write fails.
 process.on("SIGXFSZ", () => {});
 
 const codeOf = (error: unknown): string => (StoreError.is(error) ? error.code : String(error));

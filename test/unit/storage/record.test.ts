@@ -94,12 +94,12 @@ describe("a WAL record", () => {
     expect(toHex(bytes), FROZEN).toBe(
       [
         "315de164", // checksum
-        "01000000aabbccdd", // version, flags, reserved, the checksum before
+        "01000000aabbccdd", // version, flags, reserved, previous checksum
         "00000000000000a1", // member
         "00000000000000c1", // cluster
         "0000000000000000", // incarnation
         "0000000000000001", // generation
-        "00000000000000000000000000000000", // released: index, term
+        "00000000000000000000000000000000", // compacted: index, term
         "0000000000000001", // oldest
         "000000000000000000000000000000000000000000000000", // term, vote, commit
         "0000000000000000", // reserved
@@ -122,14 +122,14 @@ describe("a WAL record", () => {
         "0000000000000007",
         "0000000000000008ffffffffffffffff0000000000000009",
         "0000000000000000",
-        "000000000000000a", // cut from
+        "000000000000000a", // truncate from
         "000000000000000b000000000000000c00000029", // snapshot: index, term, length of the configuration
-        "01", // leaves the joint configuration by itself
+        "01", // auto-leave of the joint configuration
         "000200000000000000a100000000000000a2",
         "00010000000000000007",
         "000100000000000000a3",
         "0000",
-        "00000002000000000000000d000000000000000e", // noted
+        "00000002000000000000000d000000000000000e", // seen members
         "00000002000000000000000f", // entries: count, first index
         "00000000000000100000000002" + "6162", // term, kind, length, data
         "00000000000000100100000000",
@@ -137,7 +137,7 @@ describe("a WAL record", () => {
     );
   });
 
-  test(`memory that was used before leaves no trace in it (seed ${seed})`, () => {
+  test(`a reused buffer leaves no trace in it (seed ${seed})`, () => {
     fc.assert(
       fc.property(record, fc.nat({ max: 600 }), (one, size) => {
         const { bytes, crc } = encodeRecord(KEY, one, 1, checksum, new Uint8Array(size).fill(0xff));
@@ -148,7 +148,7 @@ describe("a WAL record", () => {
     );
   });
 
-  test("the checksum starts from the one before and covers the key", () => {
+  test("the checksum is chained to the previous one, and covers the key", () => {
     const { bytes, crc } = encodeRecord(KEY, full, 99, checksum);
     expect(decodeRecord(KEY, bytes, checksum)).toEqual({ kind: "record", record: full, crc, previousCrc: 99 });
     expect(crc).toBe(checksum(bytes.subarray(4), checksum(KEY, 99)));
@@ -156,7 +156,7 @@ describe("a WAL record", () => {
     expect(encodeRecord(KEY, full, 98, checksum).crc).not.toBe(crc);
   });
 
-  test("each flipped bit is damage", () => {
+  test("any flipped bit is corruption", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     for (let bit = 0; bit < bytes.length * 8; bit++) {
       const wrong = bytes.slice();
@@ -165,7 +165,7 @@ describe("a WAL record", () => {
     }
   });
 
-  test("each shorter or longer one is damage", () => {
+  test("any truncation or extension is corruption", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     for (let length = 0; length < bytes.length; length++) {
       expect(decodeRecord(KEY, bytes.subarray(0, length), checksum).kind).toBe("corrupt");
@@ -173,7 +173,7 @@ describe("a WAL record", () => {
     expect(decodeRecord(KEY, Uint8Array.from([...bytes, 0]), checksum).kind).toBe("corrupt");
   });
 
-  /** With a checksum that fits: damage, or a writer's mistake, that only the shape gives away. */
+  /** Changes the bytes and recomputes the checksum, so that only the structure reveals the corruption or writer bug. */
   function sealed(bytes: Uint8Array, change: (bytes: Uint8Array) => void): Uint8Array {
     const wrong = bytes.slice();
     change(wrong);
@@ -182,7 +182,7 @@ describe("a WAL record", () => {
     return wrong;
   }
 
-  test("a newer version is told apart from damage", () => {
+  test("a newer version is distinguished from corruption", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     const newer = sealed(bytes, (wrong) => {
       wrong[4] = RECORD_VERSION + 1;
@@ -199,7 +199,7 @@ describe("a WAL record", () => {
     ["an entry of an unknown kind", (bytes) => void (bytes[bytes.length - 5] = 9)],
     ["an entry longer than the record", (bytes) => void (bytes[bytes.length - 1] = 200)],
     ["more entries than there is room for", (bytes) => bytes.fill(0xff, bytes.length - 40, bytes.length - 36)],
-  ])("%s is damage though the checksum fits", (_what, change) => {
+  ])("%s is corruption although the checksum matches", (_what, change) => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     expect(decodeRecord(KEY, sealed(bytes, change), checksum).kind).toBe("corrupt");
   });
@@ -219,7 +219,7 @@ describe("a WAL record", () => {
     );
   });
 
-  test(`random bytes never crash it, with or without a checksum that fits (seed ${seed})`, () => {
+  test(`random bytes never crash the decoder, with or without a matching checksum (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 220 }), fc.boolean(), (bytes, fits) => {
         if (fits && bytes.length >= 12) bytes[4] = RECORD_VERSION;

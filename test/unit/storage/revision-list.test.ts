@@ -7,7 +7,7 @@ import { revisionKey as expectedKey } from "../../support/storage.ts";
 const seed = testSeed();
 
 describe("RevisionList", () => {
-  test(`finds what was pushed and nothing else, also what another run brought (seed ${seed})`, () => {
+  test(`finds exactly the revisions that were pushed or merged from another list (seed ${seed})`, () => {
     const step = fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 3 }));
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), fc.nat(60), (steps, cut) => {
@@ -37,7 +37,7 @@ describe("RevisionList", () => {
     );
   });
 
-  test("a revision that does not lie above the last breaks an invariant", () => {
+  test("a revision that is not above the last violates an invariant", () => {
     const run = new RevisionList();
     run.push(5, 1, Uint8Array.of(1));
     for (const [main, sub] of [
@@ -49,7 +49,7 @@ describe("RevisionList", () => {
     }
   });
 
-  test("keys are those of the machine", () => {
+  test("keys match those of the state machine", () => {
     expect(revisionKey(0x1_0000_0005, 7)).toEqual(expectedKey(0x1_0000_0005, 7));
   });
 });

@@ -48,7 +48,7 @@ test("without a next segment, the WAL fails with the disk's error before the cur
   expectRecords(records, last);
 });
 
-test("the WAL goes on if the next segment can be created by the time it is needed", async () => {
+test("the WAL continues if the next segment can be created by the time it is needed", async () => {
   const { dir, fault } = await member("openDatabase");
   const large = (index: number) => batch(hard(1, 0), { entries: [entry(index, 1, "x".repeat(2 * SEGMENT_BYTES))] });
   await dir.wal.append(large(1));

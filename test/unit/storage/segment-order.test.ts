@@ -1,4 +1,4 @@
-/** The log over many segments: each start finds everything that was not released. */
+/** A WAL of many segments: each startup finds everything that was not compacted. */
 import { expect, test } from "vitest";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import type { DataDir } from "../../../src/storage/data-dir.ts";
@@ -18,7 +18,7 @@ async function start(disk: MemoryDisk): Promise<DataDir> {
 const segmentsOf = async (disk: MemoryDisk): Promise<number> =>
   (await disk.list("wal")).filter((name) => /^\d+$/.test(name)).length;
 
-test("more than ten segments are read in their order, and go one by one with what is released", async () => {
+test("more than ten segments are read in order, and deleted one by one as the log is compacted", async () => {
   const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(1) });
   await create(disk);
   const first = await start(disk);
@@ -28,7 +28,7 @@ test("more than ten segments are read in their order, and go one by one with wha
   const most = await segmentsOf(disk);
   expect(most).toBeGreaterThan(11);
 
-  // So many steps that each of the first segments is once needed for its last record alone.
+  // Enough steps that each of the first segments is, at one point, needed only for its last record.
   for (const base of [...Array.from({ length: 20 }, (_, i) => i + 1), LAST]) {
     const dir = await start(disk);
     dir.wal.compact(at(base, 1));

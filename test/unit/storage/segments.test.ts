@@ -1,4 +1,7 @@
-/** Segments that somebody moved, copied or took away: everything is there, or the start is refused until all is as it was. */
+/**
+ * WAL segments that were moved, copied or deleted. Either everything is recovered, or startup fails until the change is
+ * undone.
+ */
 import { describe, expect, test } from "vitest";
 import type { Disk } from "../../../src/platform/disk.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
@@ -10,7 +13,7 @@ import { testSeed } from "../../support/seed.ts";
 import { at, create, expectRecords, open, restart, run, SMALL } from "../../support/storage-member.ts";
 
 const seed = testSeed();
-/** The last of them is alone in the newest segment, or nearly so. */
+/** The last entry is alone in the newest segment, or nearly so. */
 const LAST = 42;
 
 /** Entries 1 to LAST in several segments, of which recovery needs all but the oldest. */
@@ -60,7 +63,7 @@ async function swap(disk: Disk, one: string, other: string): Promise<void> {
   await disk.rename("aside", other);
 }
 
-test("a segment does not grow without end while the next one is being opened", async () => {
+test("a segment does not grow without bound while the next one is being opened", async () => {
   const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
   let letOpen = (): void => {};
   const opened = new Promise<void>((resolve) => (letOpen = resolve));
@@ -93,7 +96,7 @@ test("a segment does not grow without end while the next one is being opened", a
 
 interface Case {
   readonly change: (disk: Disk, names: readonly string[]) => Promise<void>;
-  /** What makes it as it was. */
+  /** Undoes the change. */
   readonly back: (disk: Disk, names: readonly string[]) => Promise<void>;
 }
 
@@ -128,7 +131,7 @@ describe(`segments (seed ${seed})`, () => {
     expectRecords(records, LAST);
   });
 
-  test("one of another member with the same numbers", async () => {
+  test("a segment of another member with the same record numbers", async () => {
     const { disk, names } = await member();
     const other = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await create(other);
@@ -149,7 +152,7 @@ describe(`segments (seed ${seed})`, () => {
     await expect(restart(disk)).rejects.toMatchObject({ code: "WAL_CORRUPT" });
   });
 
-  test("a copy in front of those that are needed is not read, and goes", async () => {
+  test("a copy before the needed segments is not read, and is deleted", async () => {
     const { disk, names } = await member();
     await twice(2, "wal/0").change(disk, names);
     const { last, records } = await restart(disk);
@@ -162,7 +165,7 @@ describe(`segments (seed ${seed})`, () => {
     await dir.close();
   });
 
-  test("an empty one that was never used, and gaps in their numbers, are no damage", async () => {
+  test("an unused empty segment and gaps in segment numbers are not corruption", async () => {
     const { disk, names } = await member();
     await disk.rename(names.at(-1)!, "wal/700");
     await (await disk.openDatabase("wal/800", { create: true })).close();

@@ -1,4 +1,7 @@
-/** The bytes of a snapshot file, and reading them in any pieces. Damage: test/integration/snapshot.test.ts. */
+/**
+ * The format of a snapshot file, and reading it in chunks of any size. Corruption is tested in
+ * test/integration/snapshot.test.ts.
+ */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
@@ -15,7 +18,7 @@ const seed = testSeed();
 async function* inPieces(file: Uint8Array, sizes: readonly number[]): AsyncGenerator<Uint8Array, void, undefined> {
   for (let at = 0, i = 0; at < file.length; i++) {
     const size = sizes[i % sizes.length]!;
-    // Memory that is used again, as a reader of files may do.
+    // Reuse the buffer, as a file reader may.
     const piece = file.slice(at, at + size);
     yield piece;
     piece.fill(0xee);
@@ -33,7 +36,7 @@ describe("a snapshot file", () => {
       `00000036${"01"}${"00000000000000c1"}${"00000000000000a1"}` +
       `${"0000000000000001"}${"0000000000000001"}${"0000000000000001"}${"0000000000000000"}${Buffer.from("0.0.1").toString("hex")}`;
     expect(hex.slice(0, head.length), FROZEN).toBe(head);
-    // The last chunk, which says how long the others are together, and the digest.
+    // The last chunk, which holds the total length of the others, and the digest.
     expect(hex.slice(-128, -64), FROZEN).toMatch(/^0000001c[0-9a-f]{8}010100000{16}[0-9a-f]{24}$/);
     await expect(inspectSnapshot(inPieces(file, [7]), checksum)).resolves.toMatchObject({
       ...{ revision: 1, compactRevision: -1, index: 1, term: 1, serverVersion: "0.0.1", bytes: file.length },
@@ -41,7 +44,7 @@ describe("a snapshot file", () => {
     });
   });
 
-  test(`is read alike in any pieces (seed ${seed})`, async () => {
+  test(`reads the same in chunks of any size (seed ${seed})`, async () => {
     const file = await snapshotFileOf((member) => {
       for (let i = 0; i < 5; i++)
         member.ask({ kind: "put", key: bytes(`k${i}`), value: bytes("v".repeat(30_000 * i)) });

@@ -52,7 +52,7 @@ describe("a snapshot's stream", () => {
     ]);
   });
 
-  test(`chunks say their session and place, hold at most 64 KiB, and add up (seed ${seed})`, async () => {
+  test(`chunks carry their session and offset, hold at most 64 KiB, and add up (seed ${seed})`, async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(fc.tuple(fc.uint8Array({ maxLength: 20 }), fc.nat(150_000)), { maxLength: 8 }),
@@ -88,13 +88,13 @@ describe("a snapshot's stream", () => {
     );
   });
 
-  test("damage does not travel", async () => {
+  test("a corrupt record is not sent", async () => {
     const [key, stored] = record(Uint8Array.of(2, 1), Uint8Array.of(1, 2, 3));
     stored[5]! ^= 1;
     await expect(chunksOf([[key, stored]])).rejects.toMatchObject({ code: "STATE_CORRUPT" });
   });
 
-  test("each flipped bit and each length but its own is refused", async () => {
+  test("any flipped bit and any wrong length is rejected", async () => {
     for (const bytes of await chunksOf([record(Uint8Array.of(2, 1), Uint8Array.of(0xab))])) {
       for (let bit = 0; bit < bytes.length * 8; bit++) {
         const wrong = bytes.slice();
@@ -109,7 +109,7 @@ describe("a snapshot's stream", () => {
     }
   });
 
-  test(`random bytes with a checksum that fits are refused by name or read (seed ${seed})`, () => {
+  test(`random bytes with a matching checksum are decoded, or rejected with a specific error (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 24, maxLength: 60 }), (bytes) => {
         new DataView(bytes.buffer, bytes.byteOffset).setUint32(0, checksum(bytes.subarray(4)));

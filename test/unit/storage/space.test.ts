@@ -1,4 +1,4 @@
-/** What dropped revisions take on a real disk, and that it is given back. */
+/** Space reclamation: the space of dropped revisions on a real disk is freed. */
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import { isWasteful, SpaceTracker } from "../../../src/storage/reclaim.ts";
@@ -36,7 +36,7 @@ async function drop(state: StateBackend, from: number, to: number, index: number
   await state.flush(at(index, 1));
 }
 
-test("dropped revisions leave the disk, those that live stay", async () => {
+test("dropped revisions leave the disk, and live ones stay", async () => {
   const state = await open();
   await write(state, 1, COUNT + 1, 2);
   await drop(state, 1, COUNT - 9, 3);
@@ -50,7 +50,7 @@ test("dropped revisions leave the disk, those that live stay", async () => {
   expect(again.readRevision(COUNT - 9, 0)?.length).toBe(RECORD_CRC_BYTES + VALUE_BYTES);
 });
 
-test("nothing is rewritten while a snapshot is read; afterwards the space is given back", async () => {
+test("nothing is rewritten while a snapshot is read, and the space is reclaimed afterwards", async () => {
   const state = await open();
   await write(state, 1, COUNT + 1, 2);
   const snapshot = state.snapshot();
@@ -62,7 +62,7 @@ test("nothing is rewritten while a snapshot is read; afterwards the space is giv
   expect(await state.sizeBytes()).toBeLessThan(FEW);
 });
 
-test("a directory that was left with dropped revisions gives them back after a restart", async () => {
+test("reclaims the space of dropped revisions after a restart", async () => {
   const state = await open();
   await write(state, 1, COUNT + 1, 2);
   await drop(state, 1, COUNT + 1, 3);
@@ -73,7 +73,7 @@ test("a directory that was left with dropped revisions gives them back after a r
   expect(await again.sizeBytes()).toBeLessThan(FEW);
 });
 
-test("revisions that LevelDB compacted while a snapshot still showed them are given back later", async () => {
+test("later reclaims revisions that a snapshot retained during a LevelDB compaction", async () => {
   const database = await disk.openDatabase("state-2", { create: true });
   onTestFinished(() => database.close());
   const keys = Array.from({ length: 100 }, (_, i) => revisionKey(i + 1));

@@ -30,7 +30,7 @@ function tallyOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): Keysp
   return tally;
 }
 
-describe("Tally", () => {
+describe("KeyspaceChecksum", () => {
   test("golden bytes: highest revision, spaces with counts and sums", () => {
     const tally = tallyOf([revision(5, 1), lease(1, 9)]);
     tally.advanceHighest(5, 1);
@@ -40,7 +40,7 @@ describe("Tally", () => {
     );
   });
 
-  test("only what lies above every revision ever written is new", () => {
+  test("a revision is new only if it is above every revision ever written", () => {
     const tally = new KeyspaceChecksum();
     expect(tally.advanceHighest(0, 0)).toBe(true);
     expect(tally.advanceHighest(4, 1)).toBe(true);
@@ -51,7 +51,7 @@ describe("Tally", () => {
     expect(tally.clone().advanceHighest(4, 2)).toBe(false);
   });
 
-  test("says what differs", () => {
+  test("describes a mismatch", () => {
     const records = [revision(1), revision(2), lease(1, 1), lease(2, 2)];
     const tally = tallyOf(records);
     expect(tally.describeMismatch(tallyOf([...records].reverse()))).toBeUndefined();
@@ -61,7 +61,7 @@ describe("Tally", () => {
     expect(tally.describeMismatch(tallyOf([...records.slice(0, 3), lease(2, 3)]))).toMatch(/not the ones/);
   });
 
-  test(`counts as the set of records does, through bytes too (seed ${seed})`, () => {
+  test(`matches the set of records, also after encoding and decoding (seed ${seed})`, () => {
     const operation = fc.tuple(fc.nat(5), fc.nat(3), fc.boolean(), fc.boolean());
     fc.assert(
       fc.property(fc.array(operation), (operations) => {
@@ -79,14 +79,14 @@ describe("Tally", () => {
           tally = KeyspaceChecksum.decode(encoded(tally.clone()), 3);
         }
         expect(tally.describeMismatch(tallyOf([...held.values()]))).toBeUndefined();
-        // Nothing is left of a space that is empty: equal contents have equal bytes.
+        // An empty key space leaves no trace, so equal contents have equal bytes.
         expect(toHex(encoded(tally))).toBe(toHex(encoded(tallyOf([...held.values()]))));
       }),
       { seed },
     );
   });
 
-  test(`random bytes are refused or read, and bytes too many or too few refused (seed ${seed})`, () => {
+  test(`random bytes are decoded or rejected, and a wrong length is rejected (seed ${seed})`, () => {
     const bytes = encoded(tallyOf([revision(1), lease(1, 1)]));
     expect(() => KeyspaceChecksum.decode(Uint8Array.from([...bytes, 0]), 3)).toThrow(RangeError);
     for (let length = 0; length < bytes.length; length++) {

@@ -1,6 +1,7 @@
 /**
- * The power fails while the log's last record is written, and any part of it reaches the disk. If nobody was told of the
- * record, the member starts without it; if somebody may have been, it refuses. And one wrong byte in the newest records.
+ * Torn writes. The power fails while the WAL's last record is written, and any part of it reaches the disk. If the
+ * record was never acknowledged, the member starts without it. If it may have been, startup fails. Also tests single
+ * corrupt bytes in the newest records.
  */
 import { cp, mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -18,7 +19,7 @@ import { batch, checksum, conf, entry, hard, identity } from "../../support/stor
 const STEP = 512;
 const seed = testSeed();
 
-test.each([400, 4_000, 15_000])("a last record of %i bytes, torn at every 512", async (bytes) => {
+test.each([400, 4_000, 15_000])("a last record of %i bytes, torn at every 512 bytes", async (bytes) => {
   const root = temporaryDir(onTestFinished, fastDirectory());
   const image = join(root, "image");
   const disk = new NodeDisk(image);
@@ -51,7 +52,7 @@ test.each([400, 4_000, 15_000])("a last record of %i bytes, torn at every 512", 
   }
 });
 
-test(`500 wrong bytes in the log's newest records, one at a time: each is found, or harmless (seed ${seed})`, async () => {
+test(`each of 500 corrupt bytes in the WAL's newest records is detected or harmless (seed ${seed})`, async () => {
   const root = temporaryDir(onTestFinished, fastDirectory());
   const disk = new NodeDisk(join(root, "image"));
   await createDataDir(disk, { identity, conf, checksum });

@@ -7,7 +7,7 @@ const value = (n: number): Uint8Array => new Uint8Array(20).fill(n);
 const name = (n: number): string => `name${n}`;
 
 describe("ValueCache", () => {
-  test("keeps what fits, and replaces", () => {
+  test("stores and replaces values", () => {
     const cache = new ValueCache(100_000);
     cache.set("a", value(1));
     cache.set("b", value(2));
@@ -17,7 +17,7 @@ describe("ValueCache", () => {
     expect(cache.get("c")).toBeUndefined();
   });
 
-  test("forgets what was not used, keeps what was, stays within its budget", () => {
+  test("evicts unused values, keeps used ones, and stays within its budget", () => {
     const cache = new ValueCache(2_000);
     for (let n = 0; n < 8; n++) cache.set(name(n), value(n));
     for (let n = 8; n < 200; n++) {
@@ -31,7 +31,7 @@ describe("ValueCache", () => {
     expect(left).not.toContain(1);
   });
 
-  test("a value larger than the whole is not kept, and the older one under its name is gone", () => {
+  test("does not cache a value larger than the budget, and evicts the older one with that key", () => {
     const cache = new ValueCache(2_000);
     cache.set("a", value(1));
     cache.set("a", new Uint8Array(3_000));
@@ -40,30 +40,27 @@ describe("ValueCache", () => {
     expect(cache.get("b")).toEqual(value(2));
   });
 
-  test.each([3, 100])(
-    "what was flushed (%d values) takes the place of what was read, and tells what is gone",
-    (count) => {
-      const cache = new ValueCache(20_000);
-      cache.set(name(0), value(1));
-      cache.set(name(1), value(1));
-      cache.set("other", value(1));
-      const flushed = new Map([
-        [name(0), value(2)],
-        [name(1), ABSENT],
-      ]);
-      for (let n = 2; n < count; n++) flushed.set(name(n), value(2));
-      cache.addFlushed(flushed, new RevisionList());
-      expect(cache.get(name(0))).toEqual(value(2));
-      expect(cache.get(name(1))).toBe(ABSENT);
-      expect(cache.get(name(count - 1))).toEqual(value(2));
-      expect(cache.get("other")).toEqual(value(1));
-      // And again, over what is a flush's own.
-      cache.set(name(0), value(3));
-      expect(cache.get(name(0))).toEqual(value(3));
-    },
-  );
+  test.each([3, 100])("flushed values (%d) replace cached reads, and record deletions", (count) => {
+    const cache = new ValueCache(20_000);
+    cache.set(name(0), value(1));
+    cache.set(name(1), value(1));
+    cache.set("other", value(1));
+    const flushed = new Map([
+      [name(0), value(2)],
+      [name(1), ABSENT],
+    ]);
+    for (let n = 2; n < count; n++) flushed.set(name(n), value(2));
+    cache.addFlushed(flushed, new RevisionList());
+    expect(cache.get(name(0))).toEqual(value(2));
+    expect(cache.get(name(1))).toBe(ABSENT);
+    expect(cache.get(name(count - 1))).toEqual(value(2));
+    expect(cache.get("other")).toEqual(value(1));
+    // Overwrite a value that came from the flush.
+    cache.set(name(0), value(3));
+    expect(cache.get(name(0))).toEqual(value(3));
+  });
 
-  test("flushes without end stay within the budget, the newest kept", () => {
+  test("stays within its budget across many flushes, and keeps the newest", () => {
     const cache = new ValueCache(20_000);
     for (let flush = 0; flush < 100; flush++) {
       const flushed = Array.from({ length: 1 + (flush % 30) }, (_, n) => [`${flush}.${n}`, value(n)] as const);

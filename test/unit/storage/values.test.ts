@@ -1,6 +1,6 @@
 /**
- * Long values, which the state refers to: they are there after a crash at any step, while segments are collected and
- * while snapshots are read, and dead ones give their space back.
+ * The value log. Large values, which the state points to, survive a crash at any step, segment garbage collection and
+ * concurrent snapshots. The space of dead values is reclaimed.
  */
 import { readdir, readlink, rm, symlink } from "node:fs/promises";
 import { join } from "node:path";
@@ -40,7 +40,7 @@ function payloadOf(main: number, valueBytes: number): Uint8Array {
   return payload;
 }
 
-/** As the machine gives it to the store. The value of a long record is a part of `payload`. */
+/** The record as the state machine passes it to the backend. A large record's value is a view of `payload`. */
 function recordOf(payload: Uint8Array): RevisionRecord {
   const value = payload.subarray(HEAD_BYTES);
   if (value.length < LARGE_VALUE) return withHeadroom(payload);
@@ -69,7 +69,7 @@ function differences(found: Model, should: Model): string[] {
   });
 }
 
-/** Scans the state, and reads each revision by itself too. */
+/** Scans the state, and also reads each revision individually. */
 async function contents(state: StateBackend): Promise<Model> {
   const found: Model = new Map();
   await state.scan((key, payload) => found.set(mainOf(key), payload.slice())).catch((error) => expect.fail(`${error}`));
@@ -98,7 +98,7 @@ async function streamed(snapshot: StateSnapshot): Promise<Model> {
   return found;
 }
 
-/** A state that lives through flushes, and what it should hold after each. */
+/** A workload on a state, with the expected contents after each flush. */
 class Life {
   readonly #random: () => number;
   readonly flushed = new Map<number, Model>([[0, new Map()]]);
@@ -146,7 +146,7 @@ class Life {
   }
 }
 
-/** The revision of an entry is its index. It lives for a while that only its number decides. */
+/** An entry's revision is its index. Its lifetime depends only on that number. */
 const diesAt = (main: number): number => main + [3, 7, 40, 400][(main * 7_919) % 4]!;
 const dataOf = (index: number, ofTerm: number): Uint8Array => {
   return payloadOf(1_000 * index + ofTerm, index % 4 === 0 ? 30 : LARGE_VALUE + ((index * 7_919) % (2 * LARGE_VALUE)));
@@ -159,7 +159,7 @@ function apply(state: StateBackend, index: number, data: Uint8Array): void {
   }
 }
 
-/** A member whose state refers to its log: some of its entries are cut off and written again with another value. */
+/** A member whose state points into its WAL. Some of its entries are truncated and rewritten with another value. */
 class Member {
   readonly #random: () => number;
   /** Index -> the term of the newest entry there. */
@@ -179,7 +179,7 @@ class Member {
     return model;
   }
 
-  /** What a start finds is what was acknowledged, and perhaps more. */
+  /** Checks that a startup finds at least everything that was acknowledged. */
   async check(dir: DataDir): Promise<void> {
     const { base, entries } = dir.recovered;
     expect(entries.at(-1)?.index ?? base.index).toBeGreaterThanOrEqual(this.committed);
@@ -243,7 +243,7 @@ async function oneLife(
   await crashAt(disk, step, strike, (own) => life(own, () => isAlive));
 }
 
-describe(`long values (seed ${seed})`, () => {
+describe(`large values (seed ${seed})`, () => {
   test("survive a crash at any step, and are never mixed up", async () => {
     for (let round = 0; round < 8; round++) {
       const random = prng(seed + round);
@@ -276,7 +276,7 @@ describe(`long values (seed ${seed})`, () => {
     }
   });
 
-  test("are found in the log by the state, also where the log was cut, after a crash at any step", async () => {
+  test("are found in the WAL after a crash at any step, even where the log was truncated", async () => {
     let segments = 0;
     for (let round = 0; round < 8; round++) {
       const random = prng(seed + 100 + round);
@@ -302,7 +302,7 @@ describe(`long values (seed ${seed})`, () => {
     expect(segments, "segments of the log that stay for their values").toBeGreaterThan(3);
   });
 
-  test("those in use are counted before a start removes a segment", async () => {
+  test("live ones are counted before startup removes a segment", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createDataDir(disk, { identity, conf, checksum });
     const own = ofOneLife(disk);
@@ -317,7 +317,7 @@ describe(`long values (seed ${seed})`, () => {
     }
     await dir.state.flush(at(40, 1));
     dir.wal.compact(at(40, 1));
-    // The log would remove its segments now, but the power fails before that.
+    // The WAL would remove its segments now, but the power fails first.
     const cut = new Promise<void>((resolve) => {
       disk.onStep = (what, path) => {
         if (what !== "begin sync" || path !== "tail") return;
@@ -335,7 +335,7 @@ describe(`long values (seed ${seed})`, () => {
     await again.close();
   });
 
-  test("one whose entry was written again after a cut is where it was written last", async () => {
+  test("one whose entry was rewritten after a truncation is found at its latest position", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
     for (const name of [1, 2]) values.onCreated(name, await disk.openDatabase(`wal/${name}`, { create: true }));
@@ -351,12 +351,15 @@ describe(`long values (seed ${seed})`, () => {
     expect(values.find(value)).toBeUndefined();
   });
 
-  test("are found at once among all entries of a message, in whatever order these were written", async () => {
+  test("are found quickly among all entries of a message, in any write order", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
     values.onCreated(1, await disk.openDatabase("wal/1", { create: true }));
     const LOOKUPS = 20_000;
-    /** Milliseconds for `LOOKUPS` among so many entries: the shortest of five times, because the machine may be busy. */
+    /**
+     * Milliseconds for `LOOKUPS` lookups among `length` entries. The best of five runs, because the machine may be
+     * busy.
+     */
     const timeAmong = (length: number): number => {
       const message = new Uint8Array(10 * length);
       const entries = Array.from({ length }, (_, i) => message.subarray(10 * i, 10 * i + 10));
@@ -374,7 +377,7 @@ describe(`long values (seed ${seed})`, () => {
       });
       return Math.min(...times);
     };
-    // One entry after the other, it takes 200 times as long.
+    // A linear search takes 200 times as long.
     expect(timeAmong(LOOKUPS) / timeAmong(100)).toBeLessThan(20);
   });
 
@@ -389,7 +392,7 @@ describe(`long values (seed ${seed})`, () => {
     const record = new LargeRecord(withHeadroom(Uint8Array.of(1)), value, checksum(value));
     state.writeRevision(2, 0, record);
     await state.flush(at(1, 1));
-    // The history of the machine has the same object as the cache.
+    // The state machine's history shares this object with the cache.
     expect(state.readRevision(2, 0)).toBe(record);
     expect(record.value.buffer.byteLength).toBe(keptBytes);
     expect(equalBytes(record.value, new Uint8Array(LARGE_VALUE).fill(7))).toBe(true);
@@ -451,7 +454,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("a snapshot has them all, however many segments are collected meanwhile", async () => {
+  test("are all in a snapshot, however many segments are collected meanwhile", async () => {
     const random = prng(seed);
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
@@ -471,7 +474,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("dead ones take no more space than those in use, and two segments", async () => {
+  test("dead ones take no more space than live ones, plus two segments", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const { state, values } = await open(disk);
@@ -488,14 +491,14 @@ describe(`long values (seed ${seed})`, () => {
       expect(values.bytes).toBeLessThan(2 * bytes + 4 * SEGMENT + (60 << 10));
     }
     expect((await disk.list("values")).length).toBeLessThan(12);
-    // At rest, flushes go on until half of the space is in use.
+    // When idle, flushes continue until half of the space is live.
     for (let i = 0; i < 50 && state.wantsFlush; i++) await state.flush(at(life.index, 1));
     expect(state.wantsFlush).toBe(false);
     await state.close();
     await values.close();
   });
 
-  test("are written again a quarter as often as new ones, however long keys are overwritten", async () => {
+  test("are rewritten a quarter as often as new ones are written, under sustained overwrites", async () => {
     const random = prng(seed);
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
@@ -546,7 +549,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("let other work run while they move, however many blocks lie between them", async () => {
+  test("yield the event loop while they move, however many blocks lie between them", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const values = await ValueLog.open({ disk, checksum, segmentBytes: 256 << 10 }, []);
@@ -589,7 +592,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("and short ones are not called damaged when a received snapshot replaces the state during a backup", async () => {
+  test("and small ones are not reported as corrupt when a received snapshot replaces the state during a backup", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     for (const name of ["state-1", "state-2"]) await createState(disk, name, at(0, 1), [], checksum);
     const { state, values } = await open(disk);
@@ -608,7 +611,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("are not called damaged when a received snapshot replaces the state during a read", async () => {
+  test("are not reported as corrupt when a received snapshot replaces the state during a read", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     for (const name of ["state-1", "state-2"]) await createState(disk, name, at(0, 1), [], checksum);
     const before = await open(disk);
@@ -627,7 +630,7 @@ describe(`long values (seed ${seed})`, () => {
     next.replaces(state);
     await state.close();
     await next.sweep();
-    // The value of revision 21 is short.
+    // The value of revision 21 is small.
     for (const main of [2, 21]) {
       expect(() => state.readRevision(main, 0)).toThrow(expect.objectContaining({ code: "UNAVAILABLE" }));
     }
@@ -635,7 +638,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("do not take a new segment of the log for the remains of an old one", async () => {
+  test("do not mistake a new WAL segment for the remains of an old one", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createDataDir(disk, { identity, conf, checksum });
     await disk.makeDirectory("wal/2");
@@ -653,7 +656,7 @@ describe(`long values (seed ${seed})`, () => {
     await again.close();
   });
 
-  test("are the only reason to search a full segment of the log", async () => {
+  test("are the only reason to search a full WAL segment", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
     for (const name of [1, 2]) values.onCreated(name, await disk.openDatabase(`wal/${name}`, { create: true }));
@@ -682,7 +685,7 @@ describe(`long values (seed ${seed})`, () => {
     await (await ValueLog.open(options, [])).close();
   });
 
-  test("one that is damaged is refused by name, at the start and by its reader", async () => {
+  test("a corrupt one fails with a specific error, at startup and on read", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const first = await open(disk);
@@ -717,7 +720,7 @@ describe(`long values (seed ${seed})`, () => {
     values.drop(place);
     await values.sweep();
     expect(await openFds()).toEqual([]);
-    // The log hands over a segment after somebody has read from it.
+    // The WAL hands over a segment after it has been read from.
     const database = await options.disk.openDatabase("wal/1", { create: true });
     values.onCreated(1, database);
     await database.batch([{ kind: "put", key: recordKey(1), value }], { sync: true });
@@ -736,7 +739,7 @@ describe(`long values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("one that cannot be read now, as with too many open files, is not called damaged", async () => {
+  test("a transient read error, such as too many open files, is not reported as corruption", async () => {
     const root = temporaryDir();
     const options = { disk: new NodeDisk(root), checksum, segmentBytes: SEGMENT };
     const first = await ValueLog.open(options, []);

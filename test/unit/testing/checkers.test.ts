@@ -10,7 +10,7 @@ type Told = HistoryResult extends infer R
     : never
   : never;
 
-/** One operation as [from, to, request, answer]; no answer means that its outcome is unknown. */
+/** One operation as [from, to, request, response]. Without a response, its outcome is unknown. */
 type Line = readonly [number, number, HistoryRequest, Told?] | { readonly start: string; readonly at: number };
 
 function history(lines: readonly Line[]): History {
@@ -217,11 +217,11 @@ const LINEARIZABILITY: readonly Case[] = [
 ];
 
 describe("checkLinearizability", () => {
-  test.each(LINEARIZABILITY)("$name is answered with $verdict", ({ lines, verdict }) => {
+  test.each(LINEARIZABILITY)("$name gets the verdict $verdict", ({ lines, verdict }) => {
     expect(checkLinearizability(history(lines).operations())).toMatchObject({ verdict });
   });
 
-  test("a bound too small for the search is answered with unknown, not with ok", () => {
+  test("a search limit that is too small gives unknown, not ok", () => {
     const lines = LINEARIZABILITY.find(({ name }) => name.startsWith("the first guess"))!.lines;
     expect(checkLinearizability(history(lines).operations(), { maxStates: 2 })).toMatchObject({ verdict: "unknown" });
   });
@@ -243,10 +243,10 @@ describe("checkSerializable", () => {
   const fresh = saw(3, kv("a", "2", 2, 3, 2));
   const on = (member: string, told: Told): Told => ({ ...told, member });
 
-  test("an old state is fine", () => {
+  test("a stale read is allowed", () => {
     expect(checkSerializable(history([...writes, [9, 10, get("a", true), old]]).records).verdict).toBe("ok");
   });
-  test("a state that never was at its revision is a violation", () => {
+  test("a state that never existed at its revision is a violation", () => {
     const wrong = saw(3, kv("a", "1", 2, 2, 1));
     expect(checkSerializable(history([...writes, [9, 10, get("a", true), wrong]]).records).verdict).toBe("violation");
   });
@@ -276,16 +276,16 @@ describe("checkLostWrites", () => {
   const check = (more: Line[], revision: number, ...kvs: ReturnType<typeof kv>[]) =>
     checkLostWrites(history([...lines, ...more]).operations(), { revision, kvs }).verdict;
 
-  test("what was written is there", () => {
+  test("accepts a store that has all acknowledged writes", () => {
     expect(check([], 4, kv("a", "1", 2, 2, 1))).toBe("ok");
   });
-  test("a key that is gone, one that came back, and a store that fell behind are violations", () => {
+  test("a missing key, a resurrected key, and a store that fell behind are violations", () => {
     expect(check([], 4)).toBe("violation");
     expect(check([], 4, kv("a", "1", 2, 2, 1), kv("b", "2", 3, 3, 1))).toBe("violation");
     expect(check([], 3, kv("a", "1", 2, 2, 1))).toBe("violation");
     expect(check([], 4, kv("a", "9", 2, 2, 1))).toBe("violation");
   });
-  test("a delete that timed out may be why a key is gone", () => {
+  test("a delete that timed out may explain a missing key", () => {
     expect(check([[6, 7, del("a")]], 5)).toBe("ok");
   });
 });

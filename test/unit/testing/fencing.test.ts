@@ -17,7 +17,7 @@ const effect = (id: string, token: number, outcome: FencedWrite["outcome"] = "co
   holder: "a",
 });
 
-/** Two turns, three effects; the first holder was stopped past its deadline while the second began. */
+/** Two tenures and three writes. The first holder was paused past its deadline while the second began. */
 const GOOD: Contention = {
   tenures: [tenure("a", 5, 0, 900, { deadline: 300, lost: true }), tenure("b", 7, 400, 700)],
   writes: [
@@ -42,7 +42,7 @@ describe("checkFencing", () => {
     expect(unguardedOverlaps([tenure("a", 5, 0, 1), tenure("b", 6, 1, 2)])).toBe(0);
   });
 
-  test("whoever could not give up may hold on with the token that it has", () => {
+  test("a holder that could not release may continue with its fencing token", () => {
     const tenures = [
       tenure("a", 5, 0, 100, { kept: true }),
       tenure("a", 5, 200, 300, { kept: true }),
@@ -151,7 +151,7 @@ describe("checkFencing", () => {
     expect(found[promise]).toContain(message);
   });
 
-  test("pauses that follow each other delay what can be known", () => {
+  test("consecutive pauses delay when a holder can know of its loss", () => {
     const pauses = [
       { holder: "a", from: 890, until: 900 },
       { holder: "a", from: 200, until: 890 },

@@ -1,4 +1,4 @@
-/** The search behind the linearizability checker: as right as trying every order, and quick where many writes have no answer. */
+/** The linearizability checker's search: as correct as brute force, and fast even if many writes have no response. */
 import { expect, test } from "vitest";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { checkLinearizability } from "../../../src/testing/checkers/linearizability.ts";
@@ -9,14 +9,14 @@ import { testSeed } from "../../support/seed.ts";
 interface Shape {
   readonly operations: number;
   readonly keys: number;
-  /** Of writes: how many have no answer, and how many of those took effect. */
+  /** The share of writes without a response, and the share of those that were applied. */
   readonly unknown: number;
   readonly applied: number;
-  /** How many may be under way at once. */
+  /** How many operations may be in flight at once. */
   readonly width: number;
 }
 
-/** What clients of a sound store saw: each operation takes effect at once, somewhere between its call and its answer. */
+/** A history of a correct store: each operation takes effect atomically, between its call and its response. */
 function played(random: RandomSource, { operations, keys, unknown, applied, width }: Shape): Operation[] {
   const key = (): string => `k${randomInt(random, 0, keys - 1)}`;
   let state: ModelState = INITIAL;
@@ -52,7 +52,7 @@ function played(random: RandomSource, { operations, keys, unknown, applied, widt
   });
 }
 
-/** One answer made wrong: another revision, another value, a key gone, an end earlier. */
+/** Corrupts one response: a wrong revision, a wrong value, a missing key, or an earlier return. */
 function spoiled(random: RandomSource, operations: readonly Operation[]): Operation[] {
   const answered = operations.filter(({ outcome }) => outcome === "ok");
   const victim = answered[randomInt(random, 0, answered.length - 1)];
@@ -69,7 +69,7 @@ function spoiled(random: RandomSource, operations: readonly Operation[]): Operat
   });
 }
 
-/** Tries every order, without a thought. */
+/** Brute force: tries every order. */
 function someOrder(operations: readonly Operation[], state: ModelState = INITIAL): boolean {
   if (operations.every(({ outcome }) => outcome !== "ok")) return true;
   const soonest = Math.min(...operations.map(({ returned }) => returned));
@@ -87,7 +87,7 @@ function someOrder(operations: readonly Operation[], state: ModelState = INITIAL
 
 const seed = testSeed();
 
-test(`small histories get the verdict that trying every order gives (seed ${seed})`, () => {
+test(`small histories get the same verdict as brute force (seed ${seed})`, () => {
   const random = prng(seed);
   const counts = { ok: 0, violation: 0, unknown: 0 };
   for (let run = 0; run < 3_000; run++) {
@@ -107,14 +107,17 @@ test.each([
   { keys: 1, unknown: 0.5 },
   { keys: 3, unknown: 0.6 },
   { keys: 6, unknown: 0.3 },
-])(`where $unknown of all calls on $keys keys have no answer, it decides (seed ${seed})`, ({ keys, unknown }) => {
-  for (let run = 0; run < 5; run++) {
-    const operations = played(prng(seed + run), { operations: 1_500, keys, unknown, applied: 0.5, width: 6 });
-    expect(checkLinearizability(operations, { maxStates: 500_000 }), `run ${run}`).toEqual({ verdict: "ok" });
-  }
-});
+])(
+  `reaches a verdict when $unknown of all calls on $keys keys have no response (seed ${seed})`,
+  ({ keys, unknown }) => {
+    for (let run = 0; run < 5; run++) {
+      const operations = played(prng(seed + run), { operations: 1_500, keys, unknown, applied: 0.5, width: 6 });
+      expect(checkLinearizability(operations, { maxStates: 500_000 }), `run ${run}`).toEqual({ verdict: "ok" });
+    }
+  },
+);
 
-test(`what it remembers of a long search is bounded (seed ${seed})`, () => {
+test(`the memory of a long search is bounded (seed ${seed})`, () => {
   const operations = played(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
   const before = process.memoryUsage().heapUsed;
   const { verdict } = checkLinearizability(operations, { maxStates: 300_000 });

@@ -44,13 +44,13 @@ describe("Nemesis", () => {
     return { log, nemesis };
   }
 
-  test("one seed gives one schedule, and each kind strikes when all are allowed", async () => {
+  test("one seed gives one schedule, and each fault kind is injected when all are allowed", async () => {
     const { log, nemesis } = await schedule(3, FAULT_KINDS);
     expect((await schedule(3, FAULT_KINDS)).log).toEqual(log);
     for (const kind of FAULT_KINDS) expect(nemesis.counts.get(kind) ?? 0, kind).toBeGreaterThan(0);
   });
 
-  test("after stop nothing is cut, slow, stalled, paused or down", async () => {
+  test("after stop nothing is partitioned, slow, stalled, paused or down", async () => {
     const { log } = await schedule(4);
     const since = (text: string): number => log.lastIndexOf(text);
     expect(since("heal")).toBeGreaterThan(

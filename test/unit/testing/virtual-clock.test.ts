@@ -6,7 +6,7 @@ function runAll(clock: VirtualClock, until = 1_000): void {
 }
 
 describe("VirtualClock", () => {
-  test("events run in the order of their times, and of their asking where times are equal", () => {
+  test("events run in time order, and in scheduling order for equal times", () => {
     const clock = new VirtualClock();
     const seen: string[] = [];
     clock.after(5, () => seen.push(`b@${clock.now()}`));
@@ -29,7 +29,7 @@ describe("VirtualClock", () => {
     expect(seen).toEqual([...seen].sort((a, b) => a - b));
   });
 
-  test("time goes on with every wait, however short", () => {
+  test("every wait advances time, however short", () => {
     const clock = new VirtualClock();
     clock.advanceTo(38_000);
     clock.after(1e-13, () => {});
@@ -37,7 +37,7 @@ describe("VirtualClock", () => {
     expect(clock.now()).toBeGreaterThan(38_000);
   });
 
-  test("every beats steadily until it is cancelled from within", () => {
+  test("every ticks steadily until its callback cancels it", () => {
     const clock = new VirtualClock();
     const beats: number[] = [];
     const timer = clock.every(20, () => {
@@ -50,7 +50,7 @@ describe("VirtualClock", () => {
 });
 
 describe("HostClock", () => {
-  test("a paused process runs what was due once it resumes, in its order, and beats once for the beats it missed", () => {
+  test("a paused process runs overdue timers in order when it resumes, and coalesces missed ticks", () => {
     const clock = new VirtualClock();
     const gate = new Gate(clock);
     const host = new HostClock(clock, [gate]);
@@ -82,7 +82,7 @@ describe("HostClock", () => {
 });
 
 describe("ClockDrift", () => {
-  test("a fast clock shows more and its timers come sooner; back at rate 1 nothing is taken back", () => {
+  test("a fast clock runs ahead and fires timers sooner, and does not go back at rate 1", () => {
     const clock = new VirtualClock();
     const drift = new ClockDrift(clock);
     const host = new HostClock(clock, [], drift);
@@ -99,7 +99,7 @@ describe("ClockDrift", () => {
     expect(host.now()).toBe(130);
   });
 
-  test("the time of day jumps, the clock that measures does not", () => {
+  test("the wall clock jumps, but the monotonic clock does not", () => {
     const clock = new VirtualClock();
     const drift = new ClockDrift(clock);
     const host = new HostClock(clock, [], drift);

@@ -6,7 +6,7 @@ import { SimulatedWorld } from "../../../src/testing/world.ts";
 const URL = "ws://b:7401";
 const FRAME = { maxFrameBytes: 1 << 20 };
 
-/** Host b answers each frame with itself; host a sends one each 10 ms and notes what comes back, and when. */
+/** Host b echoes each frame. Host a sends one every 10 ms, and records what comes back and when. */
 async function echo(seed: number, meddle: (world: SimulatedWorld) => void = () => {}) {
   const world = new SimulatedWorld({ seed });
   const seen: string[] = [];
@@ -43,7 +43,7 @@ describe("SimulatedWorld", () => {
     expect((await echo(2)).world.trace.hash).not.toBe(one.world.trace.hash);
   });
 
-  test("a paused host answers late, in order, and loses nothing", async () => {
+  test("a paused host responds late, in order, and loses nothing", async () => {
     const { seen, begun } = await echo(3, (world) => {
       world.clock.after(50, () => world.host("b").pause());
       world.clock.after(150, () => world.host("b").resume());
@@ -55,7 +55,7 @@ describe("SimulatedWorld", () => {
     expect(times.some((time) => time >= 150)).toBe(true);
   });
 
-  test("a killed host falls silent, its clock too, and its peers see the connection end", async () => {
+  test("a killed host stops sending, its timers stop, and its peers see the connection close", async () => {
     let beats = 0;
     const { seen } = await echo(4, (world) => {
       world.clock.after(50, () => world.host("b").kill("power loss"));
@@ -69,7 +69,7 @@ describe("SimulatedWorld", () => {
     expect(beats).toBe(3);
   });
 
-  test("all that follows from an event has happened before the next one, however deep it is", async () => {
+  test("all microtasks of an event run before the next event, however deeply nested", async () => {
     const world = new SimulatedWorld({ seed: 8 });
     const seen: string[] = [];
     for (const name of ["a", "b", "c"]) {
@@ -86,7 +86,7 @@ describe("SimulatedWorld", () => {
     expect(seen.map((what) => what.charAt(0)).join("")).toBe("aaabbbccc");
   });
 
-  test("an event that throws ends the run that took it", async () => {
+  test("an event that throws fails the run that executed it", async () => {
     const world = new SimulatedWorld({ seed: 9 });
     world.clock.after(1, () => {
       throw new Error("broken");
@@ -96,7 +96,7 @@ describe("SimulatedWorld", () => {
     expect(world.clock.now()).toBe(1);
   });
 
-  test("chance drawn under one label moves no other", () => {
+  test("random streams with different labels are independent", () => {
     const world = new SimulatedWorld({ seed: 5 });
     const first = world.random("a")();
     world.random("b")();
@@ -109,13 +109,13 @@ describe("SimulatedWorld", () => {
   });
 });
 
-test("a change of members goes on when the leader is killed in the middle of it", async () => {
+test("a membership change continues when the leader is killed in the middle of it", async () => {
   const world = new SimulatedWorld({ seed: 1 });
   const cluster = new SimulatedCluster(world, { nodes: 3 });
   for (const name of cluster.names) cluster.start(name);
   await cluster.ready();
   const visit = cluster.addTemporaryMember(0);
-  await world.runFor(0.1); // the leader has the request, and waits for a follower
+  await world.runFor(0.1); // The leader has the request, and waits for a follower.
   const { leader } = cluster;
   cluster.kill(leader!, "process");
   await world.runFor(5_000);

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { isLoopback, isSameAddress, isUnspecified, parseAddress } from "../../../src/transport/address.ts";
 
-describe("an address that only this machine reaches", () => {
+describe("a loopback address", () => {
   test.each([
     ...["localhost", "LOCALHOST.", "127.0.0.1", "127.0.0.1.", "127.1", "127.255.0.9", "2130706433", "0x7f.1"],
     ...["017700000001", "[::1]", "[0:0:0:0:0:0:0:1]", "[::ffff:127.0.0.1]", "[::ffff:7f01:203]"],
@@ -17,14 +17,14 @@ describe("an address that only this machine reaches", () => {
   });
 });
 
-test("every address of the machine, however it is written", () => {
+test("recognizes the unspecified address in any notation", () => {
   for (const host of ["0.0.0.0", "0", "0x0", "[::]", "[0::0]", "[::ffff:0.0.0.0]"]) {
     expect(isUnspecified(parseAddress(`ws://${host}:7400`).host), host).toBe(true);
   }
   expect(isUnspecified(parseAddress("ws://0.example.org:7400").host)).toBe(false);
 });
 
-test("two addresses are the same where they lead to the same place", () => {
+test("two addresses are the same if they refer to the same endpoint", () => {
   expect(isSameAddress("ws://N1:7400/", "http://n1:7400")).toBe(true);
   expect(isSameAddress("ws://n1:7400/a", "ws://n1:7400")).toBe(false);
   expect(isSameAddress("wss://n1:7400", "ws://n1:7400")).toBe(false);
@@ -32,7 +32,7 @@ test("two addresses are the same where they lead to the same place", () => {
 });
 
 test.each(["tcp://user:secret@n1:1", "user:secret@n1:7400", "ws://user:secret@n1:7400"])(
-  "%s keeps its password",
+  "the error for %s does not leak its password",
   (url) => {
     expect(() => parseAddress(url)).toThrow(
       expect.not.objectContaining({ message: expect.stringContaining("secret") }),

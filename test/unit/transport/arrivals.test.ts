@@ -5,8 +5,8 @@ import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
 
-describe("Arrivals", () => {
-  test(`within the window it says what a set of all numbers would say (seed ${seed})`, () => {
+describe("DedupWindow", () => {
+  test(`behaves like a set of all numbers within the window (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: 1, max: 200 }), { maxLength: 400 }), (numbers) => {
         const arrivals = new DedupWindow();
@@ -20,7 +20,7 @@ describe("Arrivals", () => {
     );
   });
 
-  test(`however far numbers jump, none is taken twice (seed ${seed})`, () => {
+  test(`accepts no number twice, however far numbers jump (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5_000 }), { maxLength: 300 }), (numbers) => {
         const arrivals = new DedupWindow();
@@ -32,7 +32,7 @@ describe("Arrivals", () => {
     );
   });
 
-  test("later than the window counts as lost; within it, as late", () => {
+  test("accepts a late number within the window, and treats an older one as lost", () => {
     const arrivals = new DedupWindow();
     expect(arrivals.isFirst(Number.MAX_SAFE_INTEGER - 1)).toBe(true);
     expect(arrivals.isFirst(Number.MAX_SAFE_INTEGER - 1_024)).toBe(true);

@@ -16,7 +16,7 @@ import { failure } from "../../support/failure.ts";
 const put = (key: string, value = "v"): PutRequest => ({ kind: "put", key: encodeUtf8(key), value: encodeUtf8(value) });
 const range: RangeRequest = { kind: "range", key: encodeUtf8("k") };
 
-/** A server that answers the greeting as told, on virtual time. */
+/** A server that responds to the hello as scripted, on virtual time. */
 async function greetedWith(
   reply: (connection: { send(frame: Uint8Array): void; close(reason: string): void }) => void,
   options: Partial<ChannelOptions> = {},
@@ -53,7 +53,7 @@ async function greetedWith(
 }
 
 describe("connectChannel", () => {
-  test("greets, and knows who answers", async () => {
+  test("sends its hello, and learns the server's ids", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     expect(channel.clusterId).toBe(STAMP.clusterId);
@@ -64,7 +64,7 @@ describe("connectChannel", () => {
   const greeting = (version?: number): Uint8Array =>
     encodeFrame([Uint8Array.from([FROM_SERVER.hello, ...encodeServerHello(hello, version)])]);
 
-  test("another protocol version is named, with both numbers, and the connection closed", async () => {
+  test("reports a protocol version mismatch with both versions, and closes the connection", async () => {
     const { error, serverSaw } = await greetedWith((connection) => connection.send(greeting(2)));
     expect(error).toMatchObject({
       code: "PROTOCOL_VERSION",
@@ -74,7 +74,7 @@ describe("connectChannel", () => {
     expect(serverSaw).toContain("protocol version 2");
   });
 
-  test("a server that says nothing is given up after timeoutMs", async () => {
+  test("gives up on a silent server after timeoutMs", async () => {
     const { error, afterMs, serverSaw } = await greetedWith(() => {});
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
     expect(afterMs).toBeGreaterThanOrEqual(700);
@@ -88,7 +88,7 @@ describe("connectChannel", () => {
     ["an answer before the greeting", encodeFrame([Uint8Array.of(FROM_SERVER.answer, 0, 0, 0, 1)])],
     ["bytes of another protocol", encodeFrame([Uint8Array.of(FROM_SERVER.hello, 0xff)])],
     ["two greetings", encodeFrame([greeting().slice(4), greeting().slice(4)])],
-  ])("a server that sends %s is none of ours", async (_, frame) => {
+  ])("a server that sends %s is not a quorate server", async (_, frame) => {
     const { error, serverSaw } = await greetedWith((connection) => connection.send(frame));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
     expect((error as StoreError).message).toContain("is not a quorate server");
@@ -112,14 +112,14 @@ describe("connectChannel", () => {
     expect(nextTimer).toBeUndefined();
   });
 
-  test("a server that closes says why", async () => {
+  test("reports the server's close reason", async () => {
     const { error } = await greetedWith((connection) => connection.close("full"));
     expect(error).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("full") });
   });
 });
 
 describe("call", () => {
-  test("carries a request there and its answer back", async () => {
+  test("carries a request and its response", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const call = channel.call(put("a", "1"), { timeoutMs: 500 });
@@ -129,7 +129,7 @@ describe("call", () => {
     expect(await rig.world.settle(call)).toStrictEqual(PUT_ANSWER);
   });
 
-  test("carries a write's number, and none where there is none", async () => {
+  test("carries a write's sequence number, if it has one", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const operation = { clientId: 2 ** 40 + 3, sequence: 2 ** 33 + 1, lowestUnacknowledged: 2 ** 33 };
@@ -147,7 +147,7 @@ describe("call", () => {
     await rig.quiet();
   });
 
-  test("answers find their calls in whatever order they come", async () => {
+  test("matches responses to their calls in any order", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const calls = ["a", "b", "c"].map((key) => channel.call(put(key), { timeoutMs: 500 }));
@@ -159,7 +159,7 @@ describe("call", () => {
     expect(answers.map(({ result }) => result.revision)).toEqual(["a", "b", "c"].map((key) => key.charCodeAt(0)));
   });
 
-  test("calls of one turn leave in one frame, and answers of one turn come back in one", async () => {
+  test("batches the calls of one event loop iteration into one frame, and likewise the responses", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const [fromClients, fromServer] = [rig.sentByClients.length, rig.sentByServer.length];
@@ -171,7 +171,7 @@ describe("call", () => {
     expect(rig.sentByServer.length - fromServer).toBe(1);
   });
 
-  test("many bytes of one turn leave in frames of bounded size", async () => {
+  test("splits a large batch into frames of bounded size", async () => {
     const rig = await Rig.open({ handle: async () => PUT_ANSWER });
     const channel = await rig.channel();
     const value = "x".repeat(100_000);
@@ -199,7 +199,7 @@ describe("call", () => {
     });
   });
 
-  test("what the caller does to its bytes once the turn has ended does not matter", async () => {
+  test("the caller may modify its bytes once the event loop iteration has ended", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const request = put("a", "1");
@@ -213,7 +213,7 @@ describe("call", () => {
 });
 
 describe("deadlines", () => {
-  test("a call without an answer ends a little after its time: writes unknown, reads rejected", async () => {
+  test("a call without a response fails shortly after its timeout: writes unknown, reads rejected", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const [write, read] = await rig.settle(
@@ -230,7 +230,7 @@ describe("deadlines", () => {
     }
   });
 
-  test("each call ends by its own deadline, whatever the order of their making", async () => {
+  test("each call fails at its own deadline, in any order of creation", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const order: number[] = [];
@@ -242,7 +242,7 @@ describe("deadlines", () => {
     expect(rig.world.clock.now()).toBeLessThan(1_500);
   });
 
-  test("a late answer to a call that has ended disturbs nobody", async () => {
+  test("a late response to a timed-out call is ignored", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     await rig.failure(channel.call(put("a"), { timeoutMs: 100 }));
@@ -256,7 +256,7 @@ describe("deadlines", () => {
 });
 
 describe("AbortSignal", () => {
-  test("aborted before: rejected, and nothing leaves", async () => {
+  test("already aborted: rejected, and nothing is sent", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const reason = new Error("no longer wanted");
@@ -266,7 +266,7 @@ describe("AbortSignal", () => {
     expect(rig.held).toEqual([]);
   });
 
-  test("aborted in the turn of the call: rejected, and its bytes never leave", async () => {
+  test("aborted in the same event loop iteration: rejected, and its bytes are never sent", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const aborter = new AbortController();
@@ -281,7 +281,7 @@ describe("AbortSignal", () => {
     await rig.world.settle(other);
   });
 
-  test("aborted on the way: writes unknown, reads rejected, and the server hears of it", async () => {
+  test("aborted in flight: writes unknown, reads rejected, and the server is notified", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const aborter = new AbortController();
@@ -326,7 +326,7 @@ describe("AbortSignal", () => {
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
-  test("a call without a signal costs the server no controller", async () => {
+  test("a call without a signal needs no AbortController on the server", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const call = rig.caught(channel.call(put("a"), { timeoutMs: 100 }));
@@ -335,8 +335,8 @@ describe("AbortSignal", () => {
   });
 });
 
-describe("the end of the connection", () => {
-  test("writes that were handed over are unknown, reads and what never left are rejected", async () => {
+describe("connection loss", () => {
+  test("sent writes are unknown; reads and unsent calls are rejected", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const write = rig.caught(channel.call(put("a"), { timeoutMs: 500 }));
@@ -344,7 +344,7 @@ describe("the end of the connection", () => {
     await rig.until(() => rig.held.length === 2);
     rig.world.network.crash("server");
     let unsent: Promise<{ readonly error: StoreError }> | undefined;
-    // In the turn in which the end is heard of, and so after the last frame.
+    // This runs in the iteration in which the close is reported, so after the last frame.
     const ended = channel.closed.then(() => {
       unsent = rig.caught(channel.call(put("b"), { timeoutMs: 500 }));
     });
@@ -354,7 +354,7 @@ describe("the end of the connection", () => {
     expect((await rig.settle(unsent!)).error).toMatchObject({ code: "CONNECTION_LOST", outcome: "rejected" });
   });
 
-  test("a call made in the very turn in which the connection ends was not handed over", async () => {
+  test("a call made in the iteration in which the connection closes is not sent", async () => {
     const rig = await Rig.open();
     let end: ((reason: string) => void) | undefined;
     const client = rig.world.host("other").boot();
@@ -374,7 +374,7 @@ describe("the end of the connection", () => {
     expect(rig.held).toEqual([]);
   });
 
-  test("close ends calls under way by name, and again does nothing", async () => {
+  test("close fails calls in flight with a specific error, and is idempotent", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const write = rig.caught(channel.call(put("a"), { timeoutMs: 500 }));
@@ -389,7 +389,7 @@ describe("the end of the connection", () => {
     await rig.until(() => rig.listener.connections === 0);
   });
 
-  test("one that is retired gives up what another member can do, waits for the rest, and ends", async () => {
+  test("a retired channel fails retryable calls, waits for the rest, and closes", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const operation = { clientId: 1, sequence: 1, lowestUnacknowledged: 1 };
@@ -412,7 +412,7 @@ describe("the end of the connection", () => {
     ["too short", [FROM_SERVER.leader, 0, 0, 0, 0, 0, 0, 0, 1]],
     ["too long", [FROM_SERVER.leader, ...new Array(17).fill(0)]],
     ["of a term that is no number here", [FROM_SERVER.leader, ...new Array(16).fill(0xff)]],
-  ])("news of a leader that is %s ends the connection", async (_, message) => {
+  ])("a leader notification that is %s closes the connection", async (_, message) => {
     const rig = await Rig.open();
     let receive!: (frame: Uint8Array) => void;
     const client = rig.world.host("other").boot();
@@ -428,7 +428,7 @@ describe("the end of the connection", () => {
     expect(channel.leader).toBeUndefined();
   });
 
-  test("a malformed answer ends the connection", async () => {
+  test("a malformed response closes the connection", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const write = rig.caught(channel.call(put("a"), { timeoutMs: 500 }));
@@ -440,7 +440,7 @@ describe("the end of the connection", () => {
 });
 
 describe("a silent server", () => {
-  test("is found dead while calls wait, long before their deadline", async () => {
+  test("is detected while calls are pending, long before their deadline", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const write = rig.caught(channel.call(put("a"), { timeoutMs: 60_000 }));
@@ -453,7 +453,7 @@ describe("a silent server", () => {
     expect(afterMs).toBeLessThan(5_000);
   });
 
-  test("is found dead sooner once it is suspected, and a living one is not", async () => {
+  test("is detected sooner once suspected, and a live one is kept", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     channel.suspect();
@@ -462,7 +462,7 @@ describe("a silent server", () => {
     const write = rig.caught(channel.call(put("a"), { timeoutMs: 60_000 }));
     await rig.until(() => rig.held.length === 1);
     rig.world.host("server").pause();
-    // What was on its way has arrived.
+    // The frames in flight have arrived.
     await rig.quiet();
     channel.suspect();
     const { error, afterMs } = await rig.settle(write);
@@ -471,7 +471,7 @@ describe("a silent server", () => {
     expect(afterMs).toBeLessThan(2_000);
   });
 
-  test("is none while a long frame is on its way from it", async () => {
+  test("is not considered dead while a large frame from it is in transit", async () => {
     const rig = await Rig.open();
     const { clock } = rig.world;
     const sentUntil = clock.now() + 60_000;
@@ -487,14 +487,14 @@ describe("a silent server", () => {
     expect(afterMs).toBeLessThan(66_000);
   });
 
-  test("is found dead while nothing is asked", async () => {
+  test("is detected on an idle connection", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     rig.world.network.cut("server", "client");
     await rig.world.settle(channel.closed, 10_000);
   });
 
-  test("of which nothing is awaited is pinged a fifth as often", async () => {
+  test("is pinged a fifth as often while no response is pending", async () => {
     const rig = await Rig.open();
     const pings = (): number => rig.sentByClients.length;
     const idle = await rig.channel();
@@ -510,7 +510,7 @@ describe("a silent server", () => {
     await rig.world.settle(call);
   });
 
-  test("that went while nothing was asked is found dead as soon when something is", async () => {
+  test("that died while idle is detected just as quickly after a request", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     await rig.world.runFor(2_000);
@@ -521,23 +521,20 @@ describe("a silent server", () => {
     expect(afterMs).toBeLessThan(5_000);
   });
 
-  test.each([0, 250])(
-    "is found dead by calls that each give up sooner than that takes, %i ms apart",
-    async (pauseMs) => {
-      const rig = await Rig.open();
-      const channel = await rig.channel();
-      await rig.world.runFor(2_000);
-      rig.world.network.cut("server", "client");
-      const begun = rig.world.clock.now();
-      for (let code: unknown = "TIMEOUT"; code === "TIMEOUT"; ) {
-        code = (await rig.failure(channel.call(put("a"), { timeoutMs: 50 }))).error.code;
-        await rig.world.runFor(pauseMs);
-        expect(rig.world.clock.now() - begun).toBeLessThan(6_000);
-      }
-    },
-  );
+  test.each([0, 250])("is detected even if each call times out sooner, %i ms apart", async (pauseMs) => {
+    const rig = await Rig.open();
+    const channel = await rig.channel();
+    await rig.world.runFor(2_000);
+    rig.world.network.cut("server", "client");
+    const begun = rig.world.clock.now();
+    for (let code: unknown = "TIMEOUT"; code === "TIMEOUT"; ) {
+      code = (await rig.failure(channel.call(put("a"), { timeoutMs: 50 }))).error.code;
+      await rig.world.runFor(pauseMs);
+      expect(rig.world.clock.now() - begun).toBeLessThan(6_000);
+    }
+  });
 
-  test("has time to answer the ping of a client that comes late to it", async () => {
+  test("has time to respond to a ping that the client sent late", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel({ keepAliveTimeMs: 5_000, keepAliveTimeoutMs: 100 });
     let closed = false;
@@ -546,7 +543,7 @@ describe("a silent server", () => {
     });
     const call = channel.call(put("a"), { timeoutMs: 600_000 });
     await rig.until(() => rig.held.length === 1);
-    // Beats every 2,500 ms: of the second, which pings, and of the third, which comes right behind it.
+    // Ticks come every 2,500 ms. The pause delays the second, which pings, so that the third follows right after it.
     for (let offset = 7_480; offset < 7_500; offset++) {
       await rig.world.runFor(4_800);
       rig.world.host("client").pause();
@@ -559,7 +556,7 @@ describe("a silent server", () => {
     await rig.world.settle(call);
   });
 
-  test("hears of its client in time, whatever the client said last and when", async () => {
+  test("hears from its client in time, whatever and whenever the client last sent", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel({ keepAliveTimeMs: 10_000 });
     for (let offset = 200; offset < 2_500; offset += 300) {
@@ -575,7 +572,7 @@ describe("a silent server", () => {
   });
 
   test.each([200, 8_000, 60_000, Number.POSITIVE_INFINITY])(
-    "a client that asks nothing lives on, with keepAliveTimeMs %f",
+    "an idle client stays connected, with keepAliveTimeMs %f",
     async (keepAliveTimeMs) => {
       const rig = await Rig.open();
       const channel = await rig.channel({ keepAliveTimeMs });
@@ -590,7 +587,7 @@ describe("a silent server", () => {
     },
   );
 
-  test("one that only answers pings lives on", async () => {
+  test("that only responds to pings stays connected", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     await rig.world.runFor(120_000);
@@ -601,7 +598,7 @@ describe("a silent server", () => {
     await rig.world.settle(call);
   });
 
-  test("a client that stood still itself does not take the server for dead", async () => {
+  test("is not considered dead by a client that was itself paused", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     await rig.world.runFor(5_000);
@@ -617,7 +614,7 @@ describe("a silent server", () => {
 });
 
 describe("bounds", () => {
-  test("a request that is too large is refused before it leaves", async () => {
+  test("an oversized request is rejected before it is sent", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel();
     const { error } = await rig.failure(channel.call(put("a", "x".repeat(2 << 20)), { timeoutMs: 500 }));
@@ -630,7 +627,7 @@ describe("bounds", () => {
     expect(rig.held).toEqual([]);
   });
 
-  test("an answer that is too large ends its call alone, and says whether it happened", async () => {
+  test("an oversized response fails only its call, with the right outcome", async () => {
     const rig = await Rig.open();
     const channel = await rig.channel({ maxReceiveBytes: 500 });
     const at = { createRevision: revision(5), modRevision: revision(5), version: 1, lease: NO_LEASE };
@@ -640,7 +637,7 @@ describe("bounds", () => {
     const calls = [range, put("a"), range].map((request) => channel.call(request, { timeoutMs: 5_000 }));
     const ended = Promise.allSettled(calls);
     await rig.until(() => rig.held.length === 3);
-    // All in one frame, from which the last answer must still be taken.
+    // All in one frame. The last response must still be read from it.
     rig.held[0]!.resolve(large);
     rig.held[1]!.resolve(answer({ kind: "put", revision: revision(5), prevKv: kv }));
     rig.held[2]!.resolve(small);
@@ -662,7 +659,7 @@ describe("bounds", () => {
     ["the server's bound of calls", { maxCalls: 3 }, {}],
     ["its own bound of bytes", {}, { maxCallBytes: 3_100 }],
     ["the server's bound of bytes", { maxCallBytes: 3_100 }, {}],
-  ])("beyond %s a call is refused, until others are answered", async (_, listener, own) => {
+  ])("beyond %s a call is rejected until others complete", async (_, listener, own) => {
     const rig = await Rig.open(listener);
     const channel = await rig.channel(own);
     const value = "x".repeat(1_000);
@@ -679,7 +676,7 @@ describe("bounds", () => {
   });
 });
 
-test("an answer to a read arrives whole, whatever its size", async () => {
+test("a read's response arrives whole, whatever its size", async () => {
   const kvs = Array.from({ length: 2_000 }, (_, i) => ({
     key: encodeUtf8(`k${i}`),
     createRevision: revision(2),

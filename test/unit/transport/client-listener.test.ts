@@ -43,15 +43,15 @@ async function greeted(rig: Rig): Promise<RawConnection> {
   return raw;
 }
 
-/** Type, call number and what came with it. */
+/** Decodes a message into its call number and its response or error. */
 function readAnswer(message: Uint8Array) {
   const call = (message[3]! << 8) | message[4]!;
   if (message[0] === FROM_SERVER.error) return { call, error: decodeError(message, 5) };
   return { call, response: decodeResponse(message, STAMP, 5) };
 }
 
-describe("the greeting", () => {
-  test("tells who answers and how much is taken from one connection", async () => {
+describe("the hello", () => {
+  test("carries the server's ids and its per-connection limits", async () => {
     const rig = await Rig.open({ maxCalls: 7, maxCallBytes: 900, maxFrameBytes: 4_000 });
     const raw = await rig.raw();
     raw.send(hello());
@@ -65,7 +65,7 @@ describe("the greeting", () => {
     });
   });
 
-  test("a stranger that says nothing is shown out in time", async () => {
+  test("a client that sends no hello is disconnected after the handshake timeout", async () => {
     const rig = await Rig.open({ handshakeMs: 2_000 });
     const raw = await rig.raw();
     const begun = rig.world.clock.now();
@@ -76,7 +76,7 @@ describe("the greeting", () => {
     expect(rig.listener.connections).toBe(0);
   });
 
-  test("so is one that sends empty frames instead", async () => {
+  test("a client that sends only empty frames is disconnected too", async () => {
     const rig = await Rig.open({ handshakeMs: 2_000 });
     const raw = await rig.raw();
     for (let i = 0; i < 40 && raw.closed === undefined; i++) {
@@ -86,7 +86,7 @@ describe("the greeting", () => {
     expect(raw.closed).toBe("handshake timed out");
   });
 
-  test("comes once the cluster has begun, since its id is not known before", async () => {
+  test("is sent once the cluster is bootstrapped, since its id is unknown before", async () => {
     const begun = deferred<void>();
     const rig = await Rig.open({ bootstrapped: begun.promise });
     const raw = await rig.raw();
@@ -98,7 +98,7 @@ describe("the greeting", () => {
     expect(decodeServerHello(raw.messages[0]!, 1)).toMatchObject(STAMP);
   });
 
-  test("does not come if the cluster does not begin: the client hears why before it gives up", async () => {
+  test("is not sent if the cluster does not bootstrap, and the client learns why before its timeout", async () => {
     const rig = await Rig.open({ bootstrapped: new Promise(() => {}) });
     const { error, afterMs } = await rig.failure(rig.channel({ timeoutMs: 2_000 }));
     expect(error).toMatchObject({
@@ -108,7 +108,7 @@ describe("the greeting", () => {
     expect(afterMs).toBeLessThan(2_000);
   });
 
-  test("another version is answered with ours, and closed with both", async () => {
+  test("of another version gets our version in response, and a close reason with both", async () => {
     const rig = await Rig.open();
     const raw = await rig.raw();
     raw.send(hello(9), call(1));
@@ -125,7 +125,7 @@ describe("the leader", () => {
     return raw.messages.filter(([type]) => type === FROM_SERVER.leader).map((message) => readLeader(message));
   };
 
-  test("is told behind the greeting and at each change, to those who have greeted", async () => {
+  test("is announced after the hello and on each change, to clients that sent their hello", async () => {
     let leader: LeaderChange = { term: 7, member: STAMP.memberId };
     const rig = await Rig.open({ leader: () => leader });
     const [early, silent] = [await greeted(rig), await rig.raw()];
@@ -138,14 +138,14 @@ describe("the leader", () => {
     expect(silent.messages).toEqual([]);
   });
 
-  test("a member that knows none is silent about it at first", async () => {
+  test("is not announced at first if the member knows none", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     await rig.quiet();
     expect(raw.messages).toEqual([]);
   });
 
-  test("a channel keeps what it heard last, and says so", async () => {
+  test("is remembered and reported by a channel", async () => {
     let leader: LeaderChange = { term: 7, member: STAMP.memberId };
     const rig = await Rig.open({ leader: () => leader });
     const channel = await rig.channel();
@@ -160,7 +160,7 @@ describe("the leader", () => {
   });
 });
 
-describe("rules", () => {
+describe("protocol violations", () => {
   const good = call(1);
   const table: readonly (readonly [string, readonly (readonly number[])[]])[] = [
     ["a second greeting", [hello()]],
@@ -190,7 +190,7 @@ describe("rules", () => {
     expect(readAnswer(other.messages[0]!)).toEqual({ call: 5, response: PUT_ANSWER });
   });
 
-  test("a frame that is cut short closes the connection, after what came whole was done", async () => {
+  test("a truncated frame closes the connection, after its complete messages are handled", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.connection.send(Uint8Array.from([0, 0, 0, good.length, ...good, 0, 0, 0, 9, 1]));
@@ -199,7 +199,7 @@ describe("rules", () => {
     expect(rig.held.length).toBe(1);
   });
 
-  test("what follows a broken rule in its frame is not looked at", async () => {
+  test("the rest of a frame after a violation is ignored", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.send([77], call(1));
@@ -207,7 +207,7 @@ describe("rules", () => {
     expect(rig.held).toEqual([]);
   });
 
-  test("a request that cannot be understood is that call's error alone", async () => {
+  test("an undecodable request fails only its call", async () => {
     const rig = await Rig.open({ handle: async () => PUT_ANSWER });
     const raw = await greeted(rig);
     raw.send(call(1, Uint8Array.of(0xc1)), call(2));
@@ -253,20 +253,20 @@ describe("rules", () => {
 });
 
 describe("the handler", () => {
-  test("an error without a name is INTERNAL, unknown, and logged", async () => {
+  test("an unexpected error is INTERNAL, has an unknown outcome, and is logged", async () => {
     const rig = await Rig.open({ handle: () => Promise.reject(new TypeError("oops")) });
     const raw = await greeted(rig);
     raw.send(call(1));
     await rig.until(() => raw.messages.length === 1);
     const { error } = readAnswer(raw.messages[0]!);
     expect(error).toMatchObject({ code: "INTERNAL", outcome: "unknown" });
-    // What broke inside is the log's, not the caller's.
+    // Internal details go to the log, not to the caller.
     expect(error!.message).not.toContain("oops");
     expect(rig.logged).toEqual(["a request failed with an unexpected error"]);
   });
 
-  test("an answer that cannot be encoded is INTERNAL too, and the connection lives", async () => {
-    // A lease of more than 64 bits: nothing that a server answers, but the line must hold.
+  test("a response that cannot be encoded is INTERNAL too, and the connection stays open", async () => {
+    // A lease id of more than 64 bits. No server responds with one, but the connection must survive it.
     const prevKv = { ...KV, lease: (2n ** 80n) as LeaseId };
     const strange = answer({ kind: "put", revision: revision(5), prevKv });
     const answers = [strange, PUT_ANSWER];
@@ -278,7 +278,7 @@ describe("the handler", () => {
     expect(raw.messages.map(readAnswer)).toMatchObject([{ call: 1, error: { code: "INTERNAL" } }, { call: 2 }]);
   });
 
-  test("answers leave in one frame: with the last that a connection awaits at once, else at the end of the turn", async () => {
+  test("responses share a frame, sent at once with the last pending one, or else at the end of the iteration", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.send(call(1), call(2), call(3));
@@ -290,7 +290,7 @@ describe("the handler", () => {
     await Promise.resolve();
     expect(frames()).toBe(0);
     rig.held[2]!.resolve(PUT_ANSWER);
-    // No turn of the loop ends meanwhile.
+    // No event loop iteration ends meanwhile.
     await Promise.resolve();
     expect(frames()).toBe(1);
     await rig.until(() => raw.messages.length === 3);
@@ -298,7 +298,7 @@ describe("the handler", () => {
     expect(frames()).toBe(1);
   });
 
-  test("what needs no wait is answered without the handler, all of a frame in one", async () => {
+  test("synchronous requests bypass the handler, and those of one frame get one response frame", async () => {
     const answers = [GOT, undefined, new StoreError("EMPTY_KEY"), GOT];
     const rig = await Rig.open({
       handleNow: () => {
@@ -318,11 +318,11 @@ describe("the handler", () => {
       { call: 3, error: { code: "EMPTY_KEY", outcome: "rejected" } },
       { call: 4, response: GOT },
     ]);
-    // The one that has to wait.
+    // The one request that has to wait.
     expect(rig.held.length).toBe(1);
   });
 
-  test("a cancel reaches the call it names, which then gets no answer", async () => {
+  test("a cancel aborts its call, which then gets no response", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.send(call(1, encodeRequest(put("a")), 1), call(2, encodeRequest(put("b")), 1), call(3));
@@ -337,7 +337,7 @@ describe("the handler", () => {
     expect(raw.messages.map((message) => readAnswer(message).call)).toEqual([1, 3]);
   });
 
-  test("calls that can be cancelled are, when their connection ends", async () => {
+  test("cancellable calls are cancelled when their connection closes", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.send(call(1, encodeRequest(put("a")), 1));
@@ -352,7 +352,7 @@ describe("the handler", () => {
 });
 
 describe("bounds", () => {
-  test("calls beyond the bound are refused while the others go on, and room comes back", async () => {
+  test("calls beyond the limit are rejected while the others continue, and capacity is released", async () => {
     const rig = await Rig.open({ maxCalls: 2 });
     const raw = await greeted(rig);
     raw.send(call(1), call(2), call(3));
@@ -368,7 +368,7 @@ describe("bounds", () => {
     await rig.until(() => rig.held.length === 3);
   });
 
-  test("so are bytes beyond the bound", async () => {
+  test("bytes beyond the limit are rejected too", async () => {
     const rig = await Rig.open({ maxCallBytes: 2_500 });
     const raw = await greeted(rig);
     const body = Uint8Array.from(encodeRequest(put("a", "x".repeat(1_000))));
@@ -381,7 +381,7 @@ describe("bounds", () => {
     await rig.until(() => rig.held.length === 3);
   });
 
-  test("a client that does not read is refused first and closed at the bound: its answers never pile up", async () => {
+  test("a client that does not read is first rejected and then disconnected, so responses never pile up", async () => {
     const kvs = [{ ...KV, value: new Uint8Array(10_000) }];
     const large = answer({ kind: "range", revision: revision(5), kvs, more: false, count: 1 });
     let handled = 0;
@@ -405,7 +405,7 @@ describe("bounds", () => {
         rig.sentByServer.reduce((sum, frame) => sum + frame.length, 0),
       );
     }
-    // Five answers of 10 kB wait; from then on requests are refused.
+    // Five responses of 10 kB are queued. Further requests are rejected.
     expect(handled).toBe(5);
     expect(most).toBeLessThan(70_000);
     for (let i = 0; i < 20_000 && rig.listener.connections === 2; i += 500) {
@@ -420,7 +420,7 @@ describe("bounds", () => {
     expect(other.closed).toBeUndefined();
   });
 
-  test("reads promised before the backlog grew are refused, what a write did is told, and the bound ends the connection", async () => {
+  test("under a backlog, admitted reads are rejected, write results are sent, and the limit closes the connection", async () => {
     const kvs = [{ ...KV, value: new Uint8Array(10_000) }];
     const range = { kind: "range", revision: revision(5), kvs, more: false, count: 1 } as const;
     const reads = [range, { kind: "txn", revision: revision(5), succeeded: true, results: [range] } as const].map(
@@ -441,7 +441,7 @@ describe("bounds", () => {
     expect(rig.sentByServer.reduce((sum, frame) => sum + frame.length, 0)).toBeLessThan(130_000);
   });
 
-  test("a stranger's large frame ends the connection before it is looked at", async () => {
+  test("an oversized frame closes the connection before it is decoded", async () => {
     const rig = await Rig.open({ maxFrameBytes: 10_000 });
     const raw = await greeted(rig);
     raw.connection.send(new Uint8Array(20_000));
@@ -450,8 +450,8 @@ describe("bounds", () => {
   });
 });
 
-describe("silence", () => {
-  test("a ping is answered", async () => {
+describe("idle connections", () => {
+  test("a ping gets a pong", async () => {
     const rig = await Rig.open();
     const raw = await greeted(rig);
     raw.send([FROM_CLIENT.ping]);
@@ -459,7 +459,7 @@ describe("silence", () => {
     expect(raw.messages[0]).toEqual(Uint8Array.of(FROM_SERVER.pong));
   });
 
-  test("a client that neither asks nor pings is gone, one that pings is not", async () => {
+  test("a client without requests or pings is disconnected, but one that pings is not", async () => {
     const rig = await Rig.open({ idleMs: 5_000 });
     const silent = await greeted(rig);
     const pinging = await greeted(rig);
@@ -471,7 +471,7 @@ describe("silence", () => {
     expect(pinging.closed).toBeUndefined();
   });
 
-  test("a server that stood still itself reads first what came meanwhile", async () => {
+  test("a server that was paused first reads what arrived meanwhile", async () => {
     const rig = await Rig.open({ idleMs: 5_000 });
     const raw = await greeted(rig);
     rig.world.host("server").pause();
@@ -487,14 +487,14 @@ describe("silence", () => {
 });
 
 describe("close", () => {
-  test("sends the answers that are ready, ends every connection, and again does nothing", async () => {
+  test("sends the responses that are ready, closes every connection, and is idempotent", async () => {
     const rig = await Rig.open();
     const one = await greeted(rig);
     const two = await greeted(rig);
     one.send(call(1), call(2, encodeRequest(put("b")), 1));
     await rig.until(() => rig.held.length === 2);
     rig.held[0]!.resolve(PUT_ANSWER);
-    // The answer is queued in the turn in which the listener closes.
+    // The response is queued in the iteration in which the listener closes.
     await Promise.resolve();
     await Promise.resolve();
     const closing = Promise.all([rig.listener.close(), rig.listener.close()]);
@@ -506,7 +506,7 @@ describe("close", () => {
     await rig.world.settle(rig.listener.close());
   });
 
-  test("nobody is let in afterwards, and the address is free", async () => {
+  test("accepts no connection afterwards, and frees the address", async () => {
     const rig = await Rig.open();
     await rig.world.settle(rig.listener.close());
     expect((await rig.failure(rig.raw())).error.code).toBe("UNAVAILABLE");

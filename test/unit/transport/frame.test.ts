@@ -37,7 +37,7 @@ describe("frames", () => {
     });
   });
 
-  test("a frame that is cut short throws RangeError after the whole messages before", () => {
+  test("a truncated frame throws RangeError after its complete messages", () => {
     const frame = encodeFrame([Uint8Array.of(1, 2), Uint8Array.of(3, 4)]);
     for (let length = 1; length < frame.length; length++) {
       if (length === 6) continue;

@@ -27,12 +27,14 @@ interface Side {
 
 type Changes = Partial<HandshakeOptions>;
 
-/** A dials B. Each side's options may be changed; what passes on the wire is seenMembers, and may be changed on the way. */
+/**
+ * A dials B. Each side's options can be overridden. Frames on the wire are recorded, and can be modified in transit.
+ */
 class Meeting {
   readonly clock = new VirtualClock();
   readonly a: Side = { peers: [], failures: [], hellos: [] };
   readonly b: Side = { peers: [], failures: [], hellos: [] };
-  /** What A sent and what it got, in order. */
+  /** The frames that A sent and received, in order. */
   readonly sent: Uint8Array[] = [];
   readonly got: Uint8Array[] = [];
   readonly afterwards: string[] = [];
@@ -81,7 +83,7 @@ class Meeting {
     return runFor(this.clock, ms);
   }
 
-  /** A raw connection from A's host to B, which shakes hands. */
+  /** A raw connection from A's host to B, which runs the handshake. */
   async connect(): Promise<Connection> {
     await this.#network.endpoint("b").listen({
       url: "ws://b:1",
@@ -127,7 +129,7 @@ class Meeting {
 const failed = (code: string, by: string, text: RegExp) => [{ code, by, text: expect.stringMatching(text) as unknown }];
 
 describe("Handshake", () => {
-  test("both sides know each other, and have heeded each other's hello", async () => {
+  test("both sides identify each other, and have handled each other's hello", async () => {
     const { a, b } = await new Meeting({ secret: "s" }, { secret: "s" }).meet();
     expect(a).toEqual({
       peers: [{ id: B, incarnation: 7, maxFrameBytes: 2_000, purpose: "messages" }],
@@ -147,7 +149,7 @@ describe("Handshake", () => {
     expect([a.hellos, b.hellos]).toEqual([[], []]);
   });
 
-  test("a question needs the secret and no ids: whoever asks does not know them yet", async () => {
+  test("a query needs the secret but no ids, since the caller does not know them yet", async () => {
     const other = { self: { id: A, clusterId: clusterId(5n), incarnation: 0 }, secret: "s" };
     const { a, b } = await new Meeting(other, { secret: "s" }).meet(memberId(9n), "query");
     expect([a.failures, b.failures, a.hellos, b.hellos]).toEqual([[], [], [], []]);
@@ -217,14 +219,14 @@ describe("Handshake", () => {
       /malformed hello/,
     ],
   ];
-  test.each(refusals)("%s is refused, and both sides know why", async (_what, forA, forB, target, code, text) => {
+  test.each(refusals)("%s is rejected, and both sides know why", async (_what, forA, forB, target, code, text) => {
     const { a, b } = await new Meeting(forA, forB).meet(memberId(target));
     expect(b.failures).toEqual(failed(code, "this side", text));
     expect(a.failures).toEqual(failed(code, "the other side", text));
     expect([...a.peers, ...b.peers]).toEqual([]);
   });
 
-  test("the dialling side refuses too: another cluster or member, a wrong proof, no admission", async () => {
+  test("the dialling side also rejects another cluster or member, a wrong proof, or no admission", async () => {
     const body = (change: (frame: Uint8Array) => void, kind: number) => (frame: Uint8Array, direction: string) => {
       if (direction === "got" && frame[6] === kind) change(frame);
       return [frame];
@@ -254,7 +256,7 @@ describe("Handshake", () => {
     expect(unwanted.b.peers).toEqual([]);
   });
 
-  test.each(["sent", "got"])("another protocol version is refused by name (%s)", async (which) => {
+  test.each(["sent", "got"])("another protocol version is rejected with a specific error (%s)", async (which) => {
     const { a, b } = await new Meeting().meet(B, "messages", (frame, direction) => {
       if (direction === which) viewOf(frame).setUint16(4, 2);
       return [frame];
@@ -264,7 +266,7 @@ describe("Handshake", () => {
     expect(refused.failures).toEqual(failed("PROTOCOL_VERSION", "the other side", /version 1, not 2/));
   });
 
-  test("whatever is changed in the first two frames, the proofs notice", async () => {
+  test("the proofs detect any change to the first two frames", async () => {
     for (const kind of [1, 2]) {
       const length = kind === 1 ? 61 : 52;
       for (let at = 7; at < length; at++) {
@@ -278,7 +280,7 @@ describe("Handshake", () => {
     }
   });
 
-  test("a proof cannot be replayed: the frames of one handshake open no other", async () => {
+  test("a proof cannot be replayed in another handshake", async () => {
     const first = await new Meeting({ secret: "s" }, { secret: "s" }).meet();
     expect(first.b.peers.length).toBe(1);
     const second = new Meeting({}, { secret: "s" }, seededRandom(seed + 1));
@@ -289,8 +291,8 @@ describe("Handshake", () => {
     expect(second.b.hellos).toEqual([]);
   });
 
-  test("a proof cannot be reflected: who sends back what it gets learns and proves nothing", async () => {
-    // The attacker answers A's dial as B, with A's own proof in the welcome.
+  test("a proof cannot be reflected back to its sender", async () => {
+    // The attacker responds to A's dial as B, with A's own proof in the welcome.
     let proof: Uint8Array | undefined;
     const reflected = await new Meeting({ secret: "s" }, { secret: "s" }).meet(B, "messages", (frame, direction) => {
       if (direction === "sent" && frame[6] === 3) proof = frame.slice();
@@ -300,13 +302,13 @@ describe("Handshake", () => {
     expect(reflected.a.failures).toEqual(failed("UNAUTHENTICATED", "this side", /wrong/));
   });
 
-  test("a stranger gets no proof to guess the secret from", async () => {
+  test("an unauthenticated peer gets no proof to guess the secret from", async () => {
     const meeting = new Meeting({ secret: "wrong" }, { secret: "s" });
     await meeting.meet();
     expect(meeting.got.map((frame) => frame[6])).toEqual([2]);
   });
 
-  test("takes no longer than its time, on either side, wherever the other falls silent", async () => {
+  test("times out on both sides, at whichever step the other goes silent", async () => {
     for (const kind of [1, 2, 3, 4, 5]) {
       const { a, b } = await new Meeting().meet(B, "messages", (frame) => (frame[6]! >= kind ? [] : [frame]));
       expect([...a.peers, ...b.peers]).toEqual([]);
@@ -323,7 +325,7 @@ describe("Handshake", () => {
     expect(reason).toBe("TIMEOUT: no handshake within 1000 ms");
   });
 
-  test("neither side is done before both have heeded the hello", async () => {
+  test("neither side completes before both have handled the hello", async () => {
     for (const slow of ["a", "b"] as const) {
       let release = (): void => {};
       const onHello = (): Promise<void> =>
@@ -342,7 +344,7 @@ describe("Handshake", () => {
     }
   });
 
-  test("a connection that ends while the hello is heeded is not done afterwards", async () => {
+  test("does not complete if the connection closes while the hello is handled", async () => {
     let release = (): void => {};
     const onHello = (): Promise<void> =>
       new Promise((resolve) => {
@@ -356,7 +358,7 @@ describe("Handshake", () => {
     expect(meeting.b.peers).toEqual([]);
   });
 
-  test("frames that a network repeats do no harm", async () => {
+  test("tolerates duplicated frames", async () => {
     const { a, b } = await new Meeting({ secret: "s" }, { secret: "s" }).meet(B, "messages", (frame) => [
       frame,
       frame.slice(),
@@ -365,7 +367,7 @@ describe("Handshake", () => {
     expect([a.hellos.length, b.hellos.length]).toEqual([1, 1]);
   });
 
-  test("before the proof, a frame above 256 bytes is refused; after it, one above 64 KiB", async () => {
+  test("rejects frames above 256 bytes before the proof, and above 64 KiB after it", async () => {
     const meeting = new Meeting();
     const connection = await meeting.connect();
     connection.send(new Uint8Array(257));
@@ -377,14 +379,14 @@ describe("Handshake", () => {
     expect(fits.b.peers.length).toBe(1);
   });
 
-  test("either side may know so many members that its hello is long", async () => {
+  test("accepts a large hello with many members from either side", async () => {
     const long = { hello: () => new Uint8Array(60 << 10) };
     const { a, b } = await new Meeting(long, long).meet();
     expect([a.failures, b.failures]).toEqual([[], []]);
     expect([a.peers.length, b.peers.length]).toEqual([1, 1]);
   });
 
-  test(`any frames at any step end the handshake or leave it waiting (seed ${seed})`, async () => {
+  test(`arbitrary frames at any step end the handshake or leave it waiting (seed ${seed})`, async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.integer({ min: 0, max: 3 }),
@@ -404,7 +406,8 @@ describe("Handshake", () => {
             if (direction === "got" || count++ < after) return [frame];
             return count === after + 1 ? frames : [];
           });
-          // Before its proof A is replaced by noise: nobody gets in. After it, it may say what A may say.
+          // If noise replaces A before its proof, no peer is admitted. After the proof, the noise may be valid input
+          // from A.
           if (after < 2) expect(meeting.b.peers).toEqual([]);
           expect(meeting.b.peers.length + meeting.b.failures.length).toBe(1);
         },

@@ -47,11 +47,11 @@ describe("HPACK", () => {
     ["a filling of a whole byte", "0082 1fff 00"],
     ["the end of a text within it", "0084 ffff ffff 00"],
     ["a field without its value", "0001 61"],
-  ])("refuses %s", (_what, hex) => {
+  ])("rejects %s", (_what, hex) => {
     expect(() => decode(new HpackDecoder(), hex)).toThrow(RangeError);
   });
 
-  test("what is told again stands in the table, until the reader makes the table smaller", () => {
+  test("repeated headers use the dynamic table, until the decoder shrinks it", () => {
     const encoder = new HpackEncoder();
     const decoder = new HpackDecoder();
     const answer = { "content-type": "application/grpc", "x-other": "1", connection: "close" };

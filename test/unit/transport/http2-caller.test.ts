@@ -10,7 +10,7 @@ import { CertificateFiles, Tls, type TlsFiles } from "../../../src/transport/nod
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
 import { listen } from "../../support/listen.ts";
 
-/** Takes connections, and says nothing on them. */
+/** A server that accepts connections and never sends anything. */
 async function mute(): Promise<{ readonly url: string; readonly connections: () => number }> {
   let connections = 0;
   const server = createServer((socket) => {
@@ -20,14 +20,14 @@ async function mute(): Promise<{ readonly url: string; readonly connections: () 
   return { url: `http://127.0.0.1:${await listen(server)}`, connections: () => connections };
 }
 
-test("who has given up before dials nobody", async () => {
+test("does not dial if the signal is already aborted", async () => {
   const { url, connections } = await mute();
   const dialled = dialHttp2(url, { timeoutMs: 1_000, signal: AbortSignal.abort() });
   await expect(dialled).rejects.toMatchObject({ code: "CANCELLED" });
   expect(connections()).toBe(0);
 });
 
-test("who gives up, and who is not answered, gets a named error", async () => {
+test("fails with a specific error on abort, and on timeout", async () => {
   const { url } = await mute();
   const giveUp = new AbortController();
   const dialled = dialHttp2(url, { timeoutMs: 60_000, signal: giveUp.signal });
@@ -37,13 +37,13 @@ test("who gives up, and who is not answered, gets a named error", async () => {
   await expect(dialHttp2("http://127.0.0.1:1", { timeoutMs: 1_000 })).rejects.toMatchObject({ code: "UNAVAILABLE" });
 });
 
-test("a program that ends the connection without a word is not waited for", async () => {
+test("fails at once if the server closes the connection silently", async () => {
   const server = createServer((socket) => socket.destroy());
   const url = `http://127.0.0.1:${await listen(server)}`;
   await expect(dialHttp2(url, { timeoutMs: 600_000 })).rejects.toMatchObject({ code: "UNAVAILABLE" });
 });
 
-test("a server that sends its answer byte by byte is given up in time", async () => {
+test("times out on a server that sends its response byte by byte", async () => {
   const server = createHttpServer((_, response) => {
     const drip = setInterval(() => response.write("x"), 20);
     response.on("close", () => clearInterval(drip));
@@ -52,7 +52,7 @@ test("a server that sends its answer byte by byte is given up in time", async ()
   await expect(reading).rejects.toThrow("no response within 200 ms");
 });
 
-test("who has no good certificate is told so, by a member and by a server that ends the handshake for it", async () => {
+test("reports an invalid client certificate, whether a member rejects the call or a server aborts the handshake", async () => {
   const certs = await CertificateFolder.make();
   onTestFinished(() => certs.remove());
   const dial = (url: string, files: TlsFiles) =>
@@ -75,7 +75,7 @@ test("who has no good certificate is told so, by a member and by a server that e
   onTestFinished(() => member.close());
   const memberUrl = member.url.replace("wss:", "https:");
   (await dial(memberUrl, certs.client)).close();
-  // A member answers the first call, because clients of gRPC would not show why the connection ends.
+  // A member responds to the first call with the error, because gRPC clients would not show a close reason.
   const stranger = await dial(memberUrl, { trustedCaFile });
   const call = stranger.request("/etcdserverpb.KV/Range", { "content-type": "application/grpc" });
   const fields = new Promise<Headers>((resolve) => {

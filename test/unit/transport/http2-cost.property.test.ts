@@ -27,7 +27,7 @@ const REQUEST = [0x83, 0x86, 0x84];
 const LONG_NAME = [0x40, 0x7f, 0x80, 0x1e, ...new Array<number>(3_967).fill(0x61), 0];
 const times = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i));
 
-/** Each makes a frame from a number of the generator, an open stream and the id for a new one. */
+/** Each builds a frame from a generated number, an open stream, and the id for a new stream. */
 const FRAMES = {
   request: (_, __, id) => frame(TYPE.headers, FLAG.endHeaders, id, REQUEST),
   wholeRequest: (_, __, id) => frame(TYPE.headers, FLAG.endHeaders | FLAG.endStream, id, REQUEST),
@@ -82,12 +82,12 @@ function microsecondsPerByte(runs: readonly Run[]): number {
     if (budget.bytes - heldBefore > MEMORY_PER_BYTE * received) expect.fail(`${budget.bytes} bytes are held`);
   }
   const time = cpuUs() - begunAt;
-  // The responses that waited before may leave too.
+  // Responses that were already queued may be sent too.
   expect(sent).toBeLessThan(OUTPUT_PER_BYTE * received + 32 * OPEN_STREAMS);
   connection.fail(0, "");
   connection.output(0);
   expect(budget.bytes).toBe(0);
-  // Opening the streams has paid for work too, and short inputs would measure only noise.
+  // Opening the streams counts as input too, and short inputs would measure only noise.
   return time / (received + 20_000);
 }
 

@@ -7,7 +7,7 @@ import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
 import { Http2Connection, type Http2Options } from "../../../src/transport/http2/connection.ts";
 import { CODE, FLAG, header, PREFACE, SETTING, settingsFrame, TYPE } from "../../../src/transport/http2/frames.ts";
 
-/** Answers with what it got, as soon as it has all. */
+/** Echoes the request once it is complete. */
 function echo(exchange: HttpExchange): void {
   const parts: Uint8Array[] = [];
   exchange.onData = (bytes) => {
@@ -27,7 +27,7 @@ afterEach(() => {
   for (const session of sessions.splice(0)) session.destroy();
 });
 
-/** Node's client on our connection, without a socket. Both directions are cut into pieces of `size`. */
+/** Node's client on our connection, without a socket. Both directions are split into chunks of `size`. */
 function nodeClient(size: number, onBytes: (bytes: Uint8Array) => void = () => {}): ClientHttp2Session {
   const wire = new Duplex({
     read() {},
@@ -90,7 +90,7 @@ const REQUEST = [0x83, 0x86, 0x84];
 const open = (id: number): Uint8Array => frame(TYPE.headers, FLAG.endHeaders, id, REQUEST);
 const asked = (id: number): Uint8Array => frame(TYPE.headers, FLAG.endHeaders | FLAG.endStream, id, REQUEST);
 
-/** A connection whose other side is written by hand. */
+/** A connection whose peer is scripted frame by frame. */
 class Peer {
   readonly exchanges: HttpExchange[] = [];
   aborted = 0;
@@ -116,7 +116,7 @@ class Peer {
     for (const bytes of frames) this.connection.receive(bytes);
   }
 
-  /** The frames that leave now: type, stream and content. */
+  /** The frames that are ready to send: type, stream and payload. */
   read(room: number = 1 << 20): { type: number; flags: number; id: number; payload: Uint8Array }[] {
     const bytes = concatBytes(this.connection.output(room));
     const frames = [];
@@ -133,7 +133,7 @@ class Peer {
     return frames;
   }
 
-  /** "reset 1: 8", "good-bye 11: reason", for each end that is told. */
+  /** One line for each RST_STREAM or GOAWAY sent: "reset 1: 8", "good-bye 11: reason". */
   ends(): string[] {
     return this.read().flatMap(({ type, id, payload }) => {
       if (type === TYPE.reset) return [`reset ${id}: ${get32(payload, 0)}`];
@@ -144,7 +144,7 @@ class Peer {
 }
 
 describe("HTTP/2 with Node's client", () => {
-  test("requests and answers of any size arrive whole, wherever their bytes are cut", async () => {
+  test("requests and responses of any size arrive whole, wherever their bytes are split", async () => {
     const text = fc.string({ unit: fc.constantFrom(..."abcXYZ019 -_;,~%{}\"'"), maxLength: 60 }).map((s) => s.trim());
     const request = fc.record({
       path: fc.webPath().map((path) => path || "/"),
@@ -170,7 +170,7 @@ describe("HTTP/2 with Node's client", () => {
     );
   });
 
-  test("a cut at any place changes nothing", async () => {
+  test("splitting the input at any position changes nothing", async () => {
     const sent: Uint8Array[] = [];
     const session = nodeClient(1 << 20, (bytes) => sent.push(bytes));
     await Promise.all(["/a", "/b", "/a"].map((path) => ask(session, path, "hello", encodeUtf8(path))));
@@ -188,7 +188,7 @@ describe("HTTP/2 with Node's client", () => {
 });
 
 describe("streams of an HTTP/2 connection", () => {
-  test("an event overtakes a large list, and the list goes on", () => {
+  test("an event overtakes a large list, and the list continues", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 2 ** 31 - 1]]);
     peer.send(frame(TYPE.window, 0, 0, number(2 ** 31 - 1 - 65_535)), open(1), asked(3));
     const [watch, list] = peer.exchanges;
@@ -209,7 +209,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(sent).toBe((20 << 20) + 1);
   });
 
-  test("nothing is sent beyond either window, and a slow reader is seen by who writes", () => {
+  test("sends nothing beyond either window, and a slow reader causes backpressure on the writer", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 10]]);
     peer.send(asked(1), asked(3));
     const sizes = (): number[][] =>
@@ -238,7 +238,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect([large!.writable, told]).toEqual([true, 1]);
   });
 
-  test("the sender gets room for what was consumed, and for no more", () => {
+  test("grants window only for consumed bytes", () => {
     const peer = new Peer();
     peer.send(open(1));
     const part = frame(TYPE.data, 0, 1, new Uint8Array(16 << 10));
@@ -251,7 +251,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.aborted).toBe(1);
   });
 
-  test("an answer before the request's end asks for no more of it, and what was under way is no mistake", () => {
+  test("an early response stops the request body, and tolerates data already in flight", () => {
     const peer = new Peer();
     peer.send(open(1));
     peer.exchanges[0]!.respond(200, {});
@@ -265,7 +265,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.aborted).toBe(0);
   });
 
-  test("a stream whose priority is malformed is over for its handler too", () => {
+  test("a malformed priority resets the stream and aborts its handler", () => {
     const peer = new Peer();
     peer.send(open(1), frame(TYPE.priority, 0, 1, [1]));
     expect([peer.ends(), peer.aborted]).toEqual([[`reset 1: ${CODE.frameSize}`], 1]);
@@ -281,7 +281,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.exchanges[0]!.request.headers).toEqual({ a: "1, 2", cookie: "1; 2", constructor: "1, 2" });
   });
 
-  test("a handler that throws costs its stream", () => {
+  test("a handler that throws resets only its stream", () => {
     const peer = new Peer();
     peer.send(open(1), open(3));
     peer.exchanges[0]!.onData = () => {
@@ -292,7 +292,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.connection.isOver).toBe(false);
   });
 
-  test("closing answers what has been asked and takes nothing new", () => {
+  test("closing completes pending requests and accepts no new ones", () => {
     const peer = new Peer();
     peer.send(asked(1));
     peer.connection.close();
@@ -304,7 +304,7 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.connection.isOver).toBe(true);
   });
 
-  test("a quiet connection stays as long as its pings are answered within two hours", () => {
+  test("an idle connection stays open as long as its pings are acknowledged within two hours", () => {
     const peer = new Peer();
     const beats = (count: number): void => {
       for (let i = 0; i < count; i++) peer.connection.tick();
@@ -343,7 +343,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     ["ten thousand pings a second", many(10_001, frame(TYPE.ping, 0, 0, new Uint8Array(8))), 11],
     ["a hundred settings a second", many(101, settingsFrame([[SETTING.windowBytes, 1]])), 11],
     ["ten thousand empty parts of a body", many(10_001, frame(TYPE.data, 0, 1)), 11],
-  ])("%s costs the connection", (_what, frames, code) => {
+  ])("%s closes the connection", (_what, frames, code) => {
     const peer = new Peer();
     peer.send(open(1), ...frames);
     expect(peer.ends()).toEqual([expect.stringMatching(`^good-bye ${code}: .`)]);
@@ -367,7 +367,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     expect(peer.ends()).toEqual([`good-bye ${CODE.calm}: too many frames without a request`]);
   });
 
-  test("a few bytes that stand for megabytes of headers cost their stream", () => {
+  test("a header compression bomb resets only its stream", () => {
     const peer = new Peer();
     const bomb = [...REQUEST, 0x40, 1, 0x61, 0x7f, ...[0x81, 0x1e], ...new Uint8Array(4_000).fill(0x62)];
     const use = new Uint8Array(10_000).fill(0xbe);
@@ -376,7 +376,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     expect(peer.exchanges).toHaveLength(1);
   });
 
-  test("the settings name no limit of streams, at which a client would wait for ever", () => {
+  test("the settings announce no stream limit, at which a client would wait forever", () => {
     const [settings] = new Http2Connection({ remote: "", onRequest() {}, onOutput() {} }).output(0);
     const names = [];
     for (let at = 9; at < 9 + (get32(settings!, 0) >>> 8); at += 6) names.push(settings![at + 1]);
@@ -397,7 +397,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     expect(peer.ends()).toEqual([]);
   });
 
-  test("a larger initial window wakes the streams that wait: at once, or at the next beat after many changes", () => {
+  test("a larger initial window wakes blocked streams at once, or at the next tick after many changes", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 0]]);
     for (let i = 0; i < 1_000; i++) peer.send(asked(2 * i + 1));
     peer.exchanges[0]!.write(new Uint8Array(100));
@@ -413,7 +413,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     expect(sent()).toBe(2);
   });
 
-  test("a reader that stands still costs bounded memory", () => {
+  test("a stalled reader uses bounded memory", () => {
     const stuck = new Peer({ backlogBytes: 1 << 20 });
     stuck.send(asked(1));
     while (!stuck.connection.isOver) stuck.exchanges[0]!.write(new Uint8Array(1 << 16));
@@ -432,7 +432,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     ["a pseudo-header behind a header", [0x83, 0x86, 0x0f, 4, 1, 0x61, 0x84]],
     ["a name in capitals", [...REQUEST, 0, 1, 0x41, 1, 0x61]],
     ["a line break in a value", [...REQUEST, 0, 1, 0x61, 2, 0x61, 0x0a]],
-  ])("a request with %s is cut off, and others go on", (_what, block) => {
+  ])("a request with %s is reset, and others continue", (_what, block) => {
     const peer = new Peer();
     peer.send(frame(TYPE.headers, FLAG.endHeaders, 1, block), asked(3));
     expect(peer.ends()).toEqual([`reset 1: ${CODE.protocol}`]);

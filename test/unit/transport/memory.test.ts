@@ -12,7 +12,7 @@ networkSuite("MemoryNetwork", (options) => {
   return { listening: network.endpoint("b"), dialling: network.endpoint("a"), url: "ws://b:0" };
 });
 
-/** Hosts a (dialling) and b (listening), joined by one connection, on a clock that the test moves. */
+/** Hosts a (dialling) and b (listening), joined by one connection, on a clock that the test advances. */
 class Wire {
   readonly clock = new VirtualClock();
   readonly network: MemoryNetwork;
@@ -73,7 +73,7 @@ class Wire {
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 
 describe("MemoryNetwork's faults", () => {
-  test("a one-way cut holds what goes that way, in order, until it heals; the other way works", async () => {
+  test("a one-way partition holds that direction's frames in order until it heals, and the other direction works", async () => {
     const wire = await Wire.open();
     await wire.send(3);
     wire.network.cut("a", "b");
@@ -90,7 +90,7 @@ describe("MemoryNetwork's faults", () => {
     expect(wire.a.bufferedBytes).toBe(0);
   });
 
-  test("a close behind a cut arrives after the heal", async () => {
+  test("a close during a partition arrives after it heals", async () => {
     const wire = await Wire.open();
     wire.network.cut("a", "b");
     wire.a.send(Uint8Array.of(1));
@@ -116,11 +116,11 @@ describe("MemoryNetwork's faults", () => {
     expect(await dialling).toBe("UNAVAILABLE");
     wire.network.heal(from, to);
     await wire.run(10);
-    // The listening side may have seen it; it then hears of the end.
+    // The listening side may have accepted the connection. It is then notified of the close.
     expect(wire.events).toEqual(from === "a" ? [] : ["b: cancelled by the caller"]);
   });
 
-  test("loss, duplication and reordering do what they say, and end with the fault", async () => {
+  test("loses, duplicates and reorders frames until the fault is removed", async () => {
     const lossy = await Wire.open();
     lossy.network.loss("a", "b", 0.5);
     await lossy.send(200);
@@ -161,7 +161,7 @@ describe("MemoryNetwork's faults", () => {
     expect(wire.heardAt[0]! - begun).toBeGreaterThan(500);
   });
 
-  test("a crash: what was sent arrives, then the peer hears of it, and the dead side hears nothing", async () => {
+  test("after a crash, sent frames arrive, then the peer sees the close, and the dead side gets nothing", async () => {
     const wire = await Wire.open();
     wire.b.send(Uint8Array.of(7));
     wire.a.send(Uint8Array.of(8));
@@ -198,7 +198,7 @@ describe("MemoryNetwork's faults", () => {
     expect(await dialling).toBe("UNAVAILABLE");
   });
 
-  test("one seed gives one run; what a sender changes afterwards reaches nobody", async () => {
+  test("one seed gives one run, and frames are copied when sent", async () => {
     const run = async (seed: number): Promise<string> => {
       const wire = await Wire.open(seed);
       wire.network.loss("a", "b", 0.1);

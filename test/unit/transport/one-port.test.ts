@@ -29,7 +29,7 @@ function session(port: number): ClientHttp2Session {
   return client;
 }
 
-/** Status and body, or what the stream ended with. */
+/** The status and body, or the stream's error. */
 function ask(client: ClientHttp2Session, headers: Record<string, string> = {}): Promise<string> {
   return new Promise((resolve) => {
     const stream = client.request(headers);
@@ -46,7 +46,7 @@ function ask(client: ClientHttp2Session, headers: Record<string, string> = {}): 
   });
 }
 
-/** Everything that comes until the other side ends. */
+/** Everything received until the other side closes. */
 async function raw(port: number, text: string): Promise<string> {
   const socket: Socket = tcpConnect(port, "127.0.0.1");
   onTestFinished(() => void socket.destroy());
@@ -64,7 +64,7 @@ describe("one port", () => {
     await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 5_000 });
   });
 
-  test("answers a request that offers HTTP/2 or begins slowly as it is", async () => {
+  test("serves a request over HTTP/1.1 if it offers an h2c upgrade or starts slowly", async () => {
     const { port } = await listen();
     const offer = "Connection: Upgrade, HTTP2-Settings, close\r\nUpgrade: h2c\r\nHTTP2-Settings: AAQAAP__\r\n";
     const socket = tcpConnect(port, "127.0.0.1");
@@ -92,7 +92,7 @@ describe("one port", () => {
     expect(answer).toMatch(/ 200 .*HTTP\/1\.1$/s);
   });
 
-  test("a page of another origin gets at nothing by HTTP/2 either", async () => {
+  test("rejects a foreign origin over HTTP/2 too", async () => {
     const asked: HttpExchange[] = [];
     const { port } = await listen({ onRequest: (exchange) => asked.push(exchange) });
     const headers = { ":method": "POST", origin: "http://evil.example" };
@@ -100,7 +100,7 @@ describe("one port", () => {
     expect(asked).toEqual([]);
   });
 
-  test("a page under a name of its own reads nothing, unless the member has that name", async () => {
+  test("rejects a foreign hostname (DNS rebinding), unless the member has that name", async () => {
     const asked: HttpExchange[] = [];
     const onRequest = (exchange: HttpExchange): void => {
       asked.push(exchange);
@@ -114,7 +114,7 @@ describe("one port", () => {
     expect(await read("db.example")).toMatch(/^HTTP\/1.1 200 /);
   });
 
-  test("a client may cancel thousands of calls, and its next one is answered", async () => {
+  test("a client may cancel thousands of calls, and its next one is served", async () => {
     let aborted = 0;
     const { port } = await listen({
       onRequest: (exchange) => {
@@ -134,7 +134,7 @@ describe("one port", () => {
     expect(aborted).toBe(1_500);
   });
 
-  test.each(["1.1", "2"])("closing lets a request over HTTP/%s have its answer", async (version) => {
+  test.each(["1.1", "2"])("closing lets a request over HTTP/%s complete", async (version) => {
     let onAsked = (_exchange: HttpExchange): void => {};
     const asked = new Promise<HttpExchange>((resolve) => {
       onAsked = resolve;
@@ -156,7 +156,7 @@ describe("one port", () => {
     await closed;
   });
 
-  test("one connection too many is rejected, and the first one goes on", async () => {
+  test("one connection too many is rejected, and the first one stays open", async () => {
     const { listener, port } = await listen({ maxSockets: 1 });
     const first = session(port);
     expect(await ask(first)).toBe("200 HTTP/2");
@@ -165,7 +165,7 @@ describe("one port", () => {
     expect(await ask(first)).toBe("200 HTTP/2");
   });
 
-  test("who comes over HTTP/2 when there is no room is told so", async () => {
+  test("an HTTP/2 client gets TOO_MANY_CONNECTIONS when there is no capacity", async () => {
     const { port } = await listen({ reservedFds: Number.MAX_SAFE_INTEGER });
     const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     expect(answer).toContain("TOO_MANY_CONNECTIONS: connection limit reached");

@@ -1,4 +1,4 @@
-/** Pages of a range, where the other side knows nothing of `pageBytes`, as an etcd. */
+/** Pagination of a range against a server that does not support `pageBytes`, such as etcd. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -28,7 +28,7 @@ async function read(request: RangeRequest): Promise<Response<RangeResult>> {
 
 const all: RangeRequest = { kind: "range", key: encodeUtf8("1"), rangeEnd: encodeUtf8("2") };
 
-test("a page that is too large is read again with fewer keys, and no key is missing", async () => {
+test("an oversized page is retried with fewer keys, and no key is missing", async () => {
   const asked: RangeRequest[] = [];
   const keys: string[] = [];
   const ask = (page: RangeRequest): Promise<Response<RangeResult>> => {
@@ -37,12 +37,12 @@ test("a page that is too large is read again with fewer keys, and no key is miss
   };
   for await (const { result } of pagesOf(all, ask)) keys.push(...result.kvs.map(({ key }) => String(key)));
   expect(keys).toEqual(STORE.map(({ key }) => String(key)));
-  // Each refused page costs an etcd gigabytes, so few are refused.
+  // Each rejected page costs etcd gigabytes, so few pages may be rejected.
   expect(asked.slice(0, 9).map(({ limit }) => limit)).toEqual([10, 4_096, 512, 1_024, 128, 256, 512, 64, 128]);
   expect(asked.slice(1).every((page) => page.revision === 7 || page === asked[1])).toBe(true);
 });
 
-test("a limit counts for all pages together", async () => {
+test("a limit applies to all pages together", async () => {
   let count = 0;
   for await (const { result } of pagesOf({ ...all, limit: 25 }, read)) count += result.kvs.length;
   expect(count).toBe(25);

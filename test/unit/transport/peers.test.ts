@@ -15,7 +15,7 @@ import { testSeed } from "../../support/seed.ts";
 const seed = testSeed();
 const CLUSTER = clusterId(0xc1);
 
-/** One member: its mesh and all that it told its host. */
+/** One member: its mesh, and all events that the mesh reported to its host. */
 class Member {
   readonly name: string;
   readonly id: MemberId;
@@ -25,7 +25,7 @@ class Member {
   readonly logs: string[] = [];
   readonly roundTrips: number[] = [];
   readonly streams: Connection[] = [];
-  /** Addresses dialled, and frames that left on any connection. */
+  /** The addresses dialled, and the frames sent on any connection. */
   readonly dials: string[] = [];
   readonly frames: Uint8Array[] = [];
 
@@ -159,7 +159,7 @@ class Town {
 }
 
 describe("PeerMesh: connecting", () => {
-  test("two members find each other, hear each other's hello, and talk", async () => {
+  test("two members connect, exchange hellos, and exchange messages", async () => {
     const town = new Town();
     const { one, two } = await town.connected({ secret: "s" }, { secret: "s" });
     expect(one.events).toEqual(["hello m2 m2", "up m2"]);
@@ -175,7 +175,7 @@ describe("PeerMesh: connecting", () => {
     expect(one.mesh.connectedSince(idOf("m9"))).toBeUndefined();
   });
 
-  test("the member with the smaller id dials, and nobody else", async () => {
+  test("only the member with the smaller id dials", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     await town.run(30_000);
@@ -184,7 +184,7 @@ describe("PeerMesh: connecting", () => {
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
-  test("both dial at once on a slow start: one connection stays, and nobody is warned", async () => {
+  test("if both dial at once on a slow start, one connection stays and no warning is logged", async () => {
     const town = new Town();
     for (const [from, to] of [
       ["m1", "m2"],
@@ -199,7 +199,7 @@ describe("PeerMesh: connecting", () => {
     expect([...one.logs, ...two.logs].filter((line) => line.startsWith("warn"))).toEqual([]);
   });
 
-  test("whoever starts first: the other is found within about a second of its start", async () => {
+  test("in either start order, members connect within about a second", async () => {
     for (const [first, second] of [
       ["m1", "m2"],
       ["m2", "m1"],
@@ -224,14 +224,14 @@ describe("PeerMesh: connecting", () => {
     const two = await town.start("m2");
     one.mesh.setPeers([{ id: two.id, urls }]);
     two.mesh.setPeers(listOf(one));
-    // At once: whoever starts does not wait to be found.
+    // At once: a starting member does not wait to be dialled.
     expect(await town.together(one, two, 200)).toBe(true);
     expect(two.dials).toEqual([urlOf("m1")]);
     await town.run(20_000);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
-  test("further addresses are tried in turn; a wrong member at one of them is named", async () => {
+  test("tries further addresses in turn, and reports a wrong member at one of them", async () => {
     const town = new Town();
     const one = await town.start("m1");
     const two = await town.start("m2");
@@ -254,7 +254,7 @@ describe("PeerMesh: connecting", () => {
     expect(await town.together(one, two, 100)).toBe(true);
   });
 
-  test("a connection is up only once both sides have heeded the other's hello", async () => {
+  test("a connection is up only once both sides have handled the other's hello", async () => {
     const town = new Town();
     let release = (): void => {};
     const { one, two } = await town.two(
@@ -275,7 +275,7 @@ describe("PeerMesh: connecting", () => {
     expect(two.received).toEqual([]);
   });
 
-  test("a refused hello is tried again, and both logs say why", async () => {
+  test("a rejected hello is retried, and both logs say why", async () => {
     const town = new Town();
     let refused = 0;
     const { one, two } = await town.two(
@@ -302,22 +302,25 @@ describe("PeerMesh: connecting", () => {
     ["a secret where none is", { secret: "s" }, {}, "UNAUTHENTICATED this member has no cluster secret configured"],
     ["another secret", { secret: "s" }, { secret: "t" }, "UNAUTHENTICATED wrong cluster secret"],
   ];
-  test.each(refusals)("%s: never connected, said once in both logs, tried again at ease", async (_what, a, b, text) => {
-    const town = new Town();
-    const { one, two } = await town.two(a, b);
-    await town.run(9_000);
-    expect([...one.events, ...two.events]).toEqual([]);
-    // Once as the one who dials, and at most once as the one who is dialled.
-    for (const { length } of [one.logged(text), two.logged(text)]) expect([1, 2]).toContain(length);
-    expect(one.dials.length).toBeGreaterThan(5);
-    expect(one.dials.length).toBeLessThan(30);
-  });
+  test.each(refusals)(
+    "%s: never connects, is logged once on both sides, and is retried with backoff",
+    async (_what, a, b, text) => {
+      const town = new Town();
+      const { one, two } = await town.two(a, b);
+      await town.run(9_000);
+      expect([...one.events, ...two.events]).toEqual([]);
+      // Once as the dialling side, and at most once as the listening side.
+      for (const { length } of [one.logged(text), two.logged(text)]) expect([1, 2]).toContain(length);
+      expect(one.dials.length).toBeGreaterThan(5);
+      expect(one.dials.length).toBeLessThan(30);
+    },
+  );
 
   test("an empty secret is BAD_CONFIG", async () => {
     expect(() => new Member(new Town().host("m1").boot(), "m1", { secret: "" })).toThrow(/secret is empty/);
   });
 
-  test("a member that is not known yet is refused, and let in once it is", async () => {
+  test("an unknown member is rejected, and accepted once it is known", async () => {
     const town = new Town();
     const one = await town.start("m1");
     const two = await town.start("m2");
@@ -329,7 +332,7 @@ describe("PeerMesh: connecting", () => {
     expect(await town.together(one, two, 1_200)).toBe(true);
   });
 
-  test("a removed member is told what was queued for it, then disconnected, and stays out", async () => {
+  test("a removed member gets its queued messages, is disconnected, and stays out", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     one.say(two, "you were removed");
@@ -343,7 +346,7 @@ describe("PeerMesh: connecting", () => {
     await expect(town.world.settle(two.mesh.openStream(one.id))).rejects.toMatchObject({ code: "MEMBER_NOT_FOUND" });
   });
 
-  test("a member that was removed while it was away is told so by a peer that has proved itself, and by nobody else", async () => {
+  test("a member that was removed while offline learns it only from an authenticated peer", async () => {
     const told: string[] = [];
     const options = (by: string): Partial<PeerMeshOptions> => ({
       onRemoved: (peer) => told.push(`${nameOf(peer)} ${by}`),
@@ -362,11 +365,11 @@ describe("PeerMesh: connecting", () => {
       expect(told).toContain(`${second} told`);
       expect(away.ups(other)).toBe(0);
       expect(away.logged("MEMBER_REMOVED")[0]).toContain(`member ${away.id} was removed from the cluster`);
-      // The others did what they were asked to do.
+      // The other members log nothing, since the removal was intended.
       expect(other.logged("MEMBER_REMOVED")).toEqual([]);
     }
 
-    // Somebody else at its address, who knows no secret but knows the word.
+    // An impostor at the peer's address, which lacks the secret but sends the error code.
     told.length = 0;
     const town = new Town();
     const member = await town.start("m1", { secret: "s", ...options("fooled") });
@@ -390,7 +393,7 @@ describe("PeerMesh: connecting", () => {
     expect(told).toEqual([]);
   });
 
-  test("a taken address is ADDRESS_IN_USE, none at all BAD_CONFIG", async () => {
+  test("an address in use is ADDRESS_IN_USE, and a missing one is BAD_CONFIG", async () => {
     const town = new Town();
     await town.start("m1");
     const again = new Member(town.host("m2").boot(), "m2", { listenUrl: urlOf("m1") });
@@ -416,7 +419,7 @@ describe("PeerMesh: messages", () => {
     expect(two.received).toEqual(["m1:c1", "m1:c2", "m1:b1", "m1:b2", "m1:b3"]);
   });
 
-  test("unknown, unconnected, empty or too large: false, and nothing is sent", async () => {
+  test("send returns false for an unknown or unconnected peer, and for an empty or oversized message", async () => {
     const town = new Town();
     const { one, two } = await town.connected({}, { maxFrameBytes: 1_000 });
     expect(one.mesh.send(idOf("m9"), Uint8Array.of(1), true)).toBe(false);
@@ -431,7 +434,7 @@ describe("PeerMesh: messages", () => {
     expect(one.say(two, "x")).toBe(false);
   });
 
-  test("a peer on a slow connection gets each long message as soon as it has arrived, not all at once", async () => {
+  test("a peer on a slow connection gets each large message as soon as it has arrived, not all at once", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     one.frames.length = 0;
@@ -445,7 +448,7 @@ describe("PeerMesh: messages", () => {
     );
   });
 
-  test("what is more than the other side's largest frame leaves in several", async () => {
+  test("splits a flush that exceeds the peer's frame limit into several frames", async () => {
     const town = new Town();
     const { one, two } = await town.connected({}, { maxFrameBytes: 1_000 });
     const texts = Array.from({ length: 40 }, (_, i) => String(i).padEnd(90, "."));
@@ -459,7 +462,7 @@ describe("PeerMesh: messages", () => {
     expect(one.mesh.connected(two.id)).toBe(true);
   });
 
-  test("bulk waits up to 8 MiB, soft by one message; control passes beyond it, up to a bound of its own", async () => {
+  test("queues bulk messages up to 8 MiB plus one message, and control messages up to their own limit", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     town.world.network.cut("m1", "m2");
@@ -487,7 +490,7 @@ describe("PeerMesh: messages", () => {
     expect(two.received.length).toBe((bulk + control) / 50_000 + 1);
   });
 
-  test("what was queued for a connection that ended is not sent over the next", async () => {
+  test("messages queued for a closed connection are not sent on the next", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     expect(one.say(two, "old")).toBe(true);
@@ -504,8 +507,8 @@ describe("PeerMesh: messages", () => {
   });
 });
 
-describe("PeerMesh: connections that end", () => {
-  test("a killed member is seen to be gone at once, and a newer run is connected anew", async () => {
+describe("PeerMesh: lost connections", () => {
+  test("detects a killed member at once, and reconnects to its next incarnation", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     town.host("m2").kill("process");
@@ -518,7 +521,7 @@ describe("PeerMesh: connections that end", () => {
     expect(await town.together(one, again, 1_200)).toBe(true);
   });
 
-  test("attempts come with growing pauses, never more than a quarter of a second, and not in step", async () => {
+  test("redials with a growing, jittered backoff of at most a quarter of a second", async () => {
     const town = new Town(seed);
     const one = await town.start("m1");
     const other = await town.start("m2");
@@ -540,7 +543,7 @@ describe("PeerMesh: connections that end", () => {
     expect(times).not.toEqual(otherTimes);
   });
 
-  test("after a connection that lived the next attempt comes at once", async () => {
+  test("redials at once after a long-lived connection", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     await town.run(10_000);
@@ -552,7 +555,7 @@ describe("PeerMesh: connections that end", () => {
   });
 
   test.each(["both ways", "one way", "the other way"])(
-    "a network gone silent (%s) is noticed within three beats",
+    "a silent network (%s) is detected within three ping intervals",
     async (how) => {
       const town = new Town();
       const { one, two } = await town.connected();
@@ -571,12 +574,12 @@ describe("PeerMesh: connections that end", () => {
     },
   );
 
-  test("connections that fall silent soon after they begin are counted, until one lasts", async () => {
+  test("counts connections that stall soon after they open, until one lasts", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     const silences = (): number => two.mesh.traffic[0]!.stalls;
     for (let times = 1; times <= 3; times++) {
-      // As if a large message had got lost, and all others waited behind it.
+      // As if a large message were lost, and all others waited behind it.
       town.world.network.cut("m1", "m2");
       await town.run(3_100);
       expect(silences()).toBe(times);
@@ -587,7 +590,7 @@ describe("PeerMesh: connections that end", () => {
     expect(silences()).toBe(0);
   });
 
-  test("messages count as a sign of life, and their lack as none: idle members stay connected", async () => {
+  test("idle members stay connected without messages", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     await town.run(60_000);
@@ -595,7 +598,7 @@ describe("PeerMesh: connections that end", () => {
     expect(one.events.some((event) => event.startsWith("down"))).toBe(false);
   });
 
-  test("a short pause of a whole process costs no connection", async () => {
+  test("a short process pause closes no connection", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     town.host("m2").pause();
@@ -615,10 +618,10 @@ describe("PeerMesh: connections that end", () => {
     expect(two.roundTrips.length).toBeGreaterThanOrEqual(3);
   });
 
-  test("a newer run replaces the old connection, whose late frames are never delivered", async () => {
+  test("a newer incarnation replaces the old connection, whose late frames are never delivered", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
-    // What the first run sends is held back by the cut; it dies; its next run comes by another way.
+    // The first incarnation's frames are delayed. It dies, and the next incarnation connects by another route.
     one.say(two, "from the first run");
     town.world.network.delay("m1", "m2", 400);
     one.mesh.flush();
@@ -641,12 +644,12 @@ describe("PeerMesh: connections that end", () => {
       "down m1 replaced by a newer connection",
       "up m1",
     ]);
-    // The old run is kept out while the newer one is connected.
+    // The old incarnation is rejected while the newer one is connected.
     expect(one.mesh.connected(two.id)).toBe(false);
     expect(two.logged("a newer incarnation of 1 is connected").length).toBe(1);
   });
 
-  test("close ends every connection with a word, takes no more, and calls nobody afterwards", async () => {
+  test("close closes every connection with a reason, accepts no more, and fires no callback afterwards", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     await town.world.settle(two.mesh.openStream(one.id));
@@ -665,7 +668,7 @@ describe("PeerMesh: connections that end", () => {
     await expect(town.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
   });
 
-  test("closing while it dials and shakes hands leaves nothing behind", async () => {
+  test("closing during a dial or handshake leaves nothing behind", async () => {
     for (let ms = 0; ms < 15; ms++) {
       const town = new Town(ms + 1);
       const { one, two } = await town.two();
@@ -684,7 +687,7 @@ describe("PeerMesh: connections that end", () => {
       const { one, two } = await town.two();
       await town.run(ms);
       await town.world.settle(Promise.all([one.mesh.close(), two.mesh.close()]));
-      // What was on its way has arrived by then.
+      // The frames in flight have arrived by then.
       await town.run(20);
       expect(town.world.clock.nextTime(), `closed after ${ms} ms`).toBeUndefined();
     }
@@ -692,7 +695,7 @@ describe("PeerMesh: connections that end", () => {
 });
 
 describe("PeerMesh: streams", () => {
-  test.each(["m1", "m2"])("%s opens one: both sides speak, beside the messages", async (from) => {
+  test.each(["m1", "m2"])("%s opens one, and both sides send on it alongside the messages", async (from) => {
     const town = new Town();
     const both = await town.connected({ secret: "s" }, { secret: "s" });
     const [opener, other] = from === "m1" ? [both.one, both.two] : [both.two, both.one];
@@ -714,7 +717,7 @@ describe("PeerMesh: streams", () => {
     expect([opener.ups(other), other.ups(opener)]).toEqual([1, 1]);
   });
 
-  test("a peer that nobody can dial opens the stream itself", async () => {
+  test("a peer that cannot be dialled opens the stream itself", async () => {
     const town = new Town();
     const [one, two] = [await town.start("m1"), await town.start("m2")];
     one.mesh.setPeers([{ id: two.id, urls: ["ws://behind-nat:7401"] }]);
@@ -760,7 +763,7 @@ describe("PeerMesh: streams", () => {
     expect(heard.filter((n) => n < 100)).toEqual(Array.from({ length: 20 }, (_, i) => i));
   });
 
-  test("to whom cannot be reached, is not known or refuses: rejected by name", async () => {
+  test("opening one to an unreachable, unknown or rejecting peer fails with a specific error", async () => {
     const town = new Town();
     const { one, two } = await town.connected();
     await expect(town.world.settle(one.mesh.openStream(idOf("m9")))).rejects.toMatchObject({ code: "UNAVAILABLE" });
@@ -769,8 +772,8 @@ describe("PeerMesh: streams", () => {
   });
 });
 
-describe("PeerMesh: strangers and damage", () => {
-  /** Shakes hands as m1 and then says what it likes. */
+describe("PeerMesh: untrusted peers and corrupt frames", () => {
+  /** Completes the handshake as m1, and can then send arbitrary frames. */
   async function rogue(town: Town, target: Member): Promise<Connection> {
     const world = town.host("rogue").boot();
     const connection = await town.world.settle(
@@ -808,7 +811,7 @@ describe("PeerMesh: strangers and damage", () => {
     ["nothing", new Uint8Array(0)],
     ["an own frame of no kind", Uint8Array.of(0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0)],
   ];
-  test.each(frames)("a malformed frame (%s) ends that connection only, with a reason", async (_what, frame) => {
+  test.each(frames)("a malformed frame (%s) closes only that connection, with a reason", async (_what, frame) => {
     const town = new Town();
     const two = await town.start("m2");
     const three = await town.start("m3");
@@ -830,7 +833,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.mesh.connected(three.id)).toBe(true);
   });
 
-  test("a frame that comes again is not delivered again, one that comes late is", async () => {
+  test("drops a duplicate frame, but delivers a late one", async () => {
     const town = new Town();
     const two = await town.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
@@ -842,7 +845,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.mesh.connected(idOf("m1"))).toBe(true);
   });
 
-  test("over a network that repeats everything, each message arrives once", async () => {
+  test("delivers each message once over a network that duplicates everything", async () => {
     const town = new Town();
     town.world.network.duplicate("m1", "m2", 1);
     town.world.network.duplicate("m2", "m1", 1);
@@ -856,7 +859,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.received).toEqual(Array.from({ length: 100 }, (_, i) => `m1:${i}`));
   });
 
-  test("messages before the damage are delivered", async () => {
+  test("delivers the messages before the corruption", async () => {
     const town = new Town();
     const two = await town.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
@@ -867,7 +870,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.received).toEqual(["m1:A"]);
   });
 
-  test("a host that throws at a message loses that connection, not the loop", async () => {
+  test("a message handler that throws closes that connection, without crashing the event loop", async () => {
     const town = new Town();
     const { one, two } = await town.connected(
       {},
@@ -884,7 +887,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(await town.together(one, two)).toBe(true);
   });
 
-  test("a pong that answers no ping tells no time", async () => {
+  test("an unsolicited pong gives no round-trip time", async () => {
     const town = new Town();
     const two = await town.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
@@ -901,7 +904,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.mesh.connected(idOf("m1"))).toBe(true);
   });
 
-  test("silent strangers, however many, keep no member out and are sent away", async () => {
+  test("any number of silent unauthenticated connections block no member, and are closed", async () => {
     const town = new Town();
     const two = await town.start("m2");
     const world = town.host("crowd").boot();
@@ -924,7 +927,7 @@ describe("PeerMesh: strangers and damage", () => {
     expect(two.logged("TOO_MANY_REQUESTS").length).toBe(1);
   });
 
-  test(`under loss, repetition, reordering, cuts and crashes nothing false arrives, and it heals (seed ${seed})`, async () => {
+  test(`delivers nothing wrong and recovers under loss, duplication, reordering, partitions and crashes (seed ${seed})`, async () => {
     for (let round = 0; round < 6; round++) {
       const town = new Town(seed + round);
       const random = town.world.random("trouble");
@@ -995,12 +998,12 @@ describe("PeerMesh: strangers and damage", () => {
   });
 });
 
-/** A frame of messages as the mesh numbers them. */
+/** A frame of messages with the mesh's sequence number. */
 function numbered(number: number, ...rest: number[]): Uint8Array {
   return Uint8Array.of(0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, number, ...rest);
 }
 
-/** All but the network of a host's world. */
+/** A host's world without its network. */
 function hostWorld(town: Town, name: string) {
   const { clock, random, hmac } = town.host(name).boot();
   return { clock, random, hmac };
@@ -1016,7 +1019,7 @@ describe("PeerMesh over real sockets", () => {
     while (!holds()) await new Promise((resolve) => setImmediate(resolve));
   };
 
-  test("three members connect, talk and stream; strangers and garbage disturb nobody", async () => {
+  test("three members connect, send and stream, undisturbed by unauthenticated clients and garbage", async () => {
     const world = {
       network: new WebSocketNetwork(),
       clock: new NodeClock(),
@@ -1029,8 +1032,8 @@ describe("PeerMesh over real sockets", () => {
     for (const { mesh } of members) open.push(mesh);
     const urls = await Promise.all(members.map(({ mesh }) => mesh.listen()));
     const list = members.map(({ id }, i) => ({ id, urls: [urls[i]!] }));
-    // Only the smaller id can dial: on a slow machine two would dial each other, and what is sent on the link that has to
-    // give way is lost, as it may be.
+    // Let only the smaller id dial. On a slow machine two members would dial each other, and messages on the losing
+    // connection would be lost, which is allowed.
     for (const { mesh, id } of members) {
       mesh.setPeers(list.filter((peer) => peer.id !== id).map((peer) => (id < peer.id ? peer : { ...peer, urls: [] })));
     }
@@ -1062,7 +1065,7 @@ describe("PeerMesh over real sockets", () => {
     expect(three.received[0]!.length).toBe(3 + big.length);
     expect(two.received.slice(0, 2)).toEqual(["m1:0", "m1:2"]);
 
-    // More than the system takes at once. The mesh writes the next frame into the same memory, but only when it is free.
+    // More than the kernel accepts at once. The mesh reuses the buffer for the next frame, but only once it is free.
     const sent: string[] = [];
     for (
       let letter = "a";

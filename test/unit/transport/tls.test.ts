@@ -1,4 +1,4 @@
-/** TLS with real sockets: what passes, what is refused and how, and certificates that are exchanged meanwhile. */
+/** TLS with real sockets: which connections are accepted, how others are rejected, and certificate rotation. */
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import fs, { copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -29,7 +29,7 @@ beforeAll(async () => {
     CertificateFolder.make(),
     CertificateFolder.make(),
   ]);
-  // Of the same authority.
+  // Use the same certificate authority.
   for (const file of ["ca.crt", "ca.key"]) copyFileSync(`${certs.dir}/${file}`, `${expired.dir}/${file}`);
   await expired.renew(EXPIRED_DAYS);
 });
@@ -101,7 +101,7 @@ test("HTTP/1.1, HTTP/2 and WebSockets share the port", async () => {
   await secureNetwork(certs.client).dial(listener.url, LIMITS);
 });
 
-describe("a client is told why it gets no connection, and the log has one line", () => {
+describe("a rejected client learns why, and the log has one line", () => {
   test.each<[string, () => { dials: WebSocketNetwork; hears: string; logs: string }]>([
     [
       "without a certificate",
@@ -138,7 +138,7 @@ describe("a client is told why it gets no connection, and the log has one line",
     expect(connections).toEqual([]);
   });
 
-  test("several clients that try again and again in turn: a line for each reason", async () => {
+  test("clients that keep retrying cause one log line per reason", async () => {
     const { listener, logs } = await serve(certs.member);
     const dials = [
       () => secureNetwork({ trustedCaFile: certs.client.trustedCaFile }).dial(listener.url, LIMITS),
@@ -148,13 +148,13 @@ describe("a client is told why it gets no connection, and the log has one line",
     expect(logs.filter((line) => line.startsWith("warn"))).toHaveLength(2);
   });
 
-  test("in plain text at a port for TLS", async () => {
+  test("in plaintext at a TLS port", async () => {
     const { listener, logs, port } = await serve(certs.member);
     const url = listener.url.replace("wss", "ws");
     const error = await failure(new WebSocketNetwork().dial(url, LIMITS));
     expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("this port requires TLS") });
     expect(logs).toEqual(["warn rejected a connection: this port requires TLS"]);
-    // A client of gRPC hears it too, as far as it listens.
+    // A gRPC client gets the reason too, if it reads it.
     const socket = tcpConnect(port, "127.0.0.1").setEncoding("latin1");
     socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
     let heard = "";
@@ -162,7 +162,7 @@ describe("a client is told why it gets no connection, and the log has one line",
     expect(heard).toContain("TLS_FAILED: this port requires TLS");
   });
 
-  test("with TLS at a plain port", async () => {
+  test("with TLS at a plaintext port", async () => {
     const { listener, logs } = await serve(undefined);
     const error = await failure(secureNetwork(certs.client).dial(listener.url.replace("ws", "wss"), LIMITS));
     expect(error).toMatchObject({
@@ -172,7 +172,7 @@ describe("a client is told why it gets no connection, and the log has one line",
     expect(logs).toEqual(["warn rejected a connection: this port does not use TLS"]);
   });
 
-  test("a client's certificate is no member's", async () => {
+  test("with a client certificate at the peer port", async () => {
     const { listener, logs } = await serve(certs.member, { isForPeers: true });
     await secureNetwork(certs.member).dial(listener.url, LIMITS);
     const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
@@ -181,7 +181,7 @@ describe("a client is told why it gets no connection, and the log has one line",
   });
 });
 
-test("a connection over HTTP/2 ends with its first broken record, not after a minute of silence", async () => {
+test("an HTTP/2 connection closes at its first corrupt record, not after a minute of silence", async () => {
   const { port } = await serve(certs.member);
   const between = createServer((client) => {
     const server = tcpConnect(port, "127.0.0.1");
@@ -201,7 +201,7 @@ test("a connection over HTTP/2 ends with its first broken record, not after a mi
   await closed;
 }, 30_000);
 
-test("clients that are gone when their bytes are read do not keep a listener from closing", async () => {
+test("clients that disconnect before their bytes are read do not keep a listener from closing", async () => {
   const { listener, port } = await serve(certs.member);
   const hello = await new Promise<Buffer>((resolve) => {
     const ear = createServer((socket) => socket.once("data", resolve).on("error", () => {}));
@@ -213,7 +213,7 @@ test("clients that are gone when their bytes are read do not keep a listener fro
   });
   const dial = (): Socket => tcpConnect(port, "127.0.0.1").on("error", () => {});
   for (let i = 0; i < 4; i++) {
-    // Some before their handshake, and some behind its last message.
+    // Some disconnect before their handshake, and some after its last message.
     const early = dial();
     early.once("connect", () => {
       early.write(hello);
@@ -229,11 +229,11 @@ test("clients that are gone when their bytes are read do not keep a listener fro
   await listener.close();
 });
 
-describe("handshakes that do not end", () => {
-  /** The head of a record with 512 bytes, and a few of them. */
+describe("handshakes that never complete", () => {
+  /** The header of a 512-byte record, and its first few bytes. */
   const BEGINNING = Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3);
 
-  /** Resolves when the server has let go. */
+  /** Resolves when the server has closed the connection. */
   function begin(port: number, goOn: (socket: Socket) => void): Promise<unknown> {
     const socket = tcpConnect({ port, host: "127.0.0.1", allowHalfOpen: true });
     onTestFinished(() => void socket.destroy());
@@ -242,7 +242,7 @@ describe("handshakes that do not end", () => {
     return new Promise((resolve) => socket.once("end", resolve).once("close", resolve));
   }
 
-  test("are ended in time, whether the other side is silent, has gone or sends drop by drop", async () => {
+  test("time out, whether the other side is silent, gone, or sends byte by byte", async () => {
     const { port, logs } = await serve(certs.member, { handshakeMs: 200 });
     await Promise.all([
       begin(port, () => {}),
@@ -258,7 +258,7 @@ describe("handshakes that do not end", () => {
     ]);
   });
 
-  test("are ended above 32 KiB", async () => {
+  test("are closed above 32 KiB", async () => {
     const { port, logs } = await serve(certs.member);
     const { pem } = context(certs.client);
     const handshake = async (bytes: number): Promise<void> => {
@@ -274,12 +274,12 @@ describe("handshakes that do not end", () => {
     expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
   });
 
-  test("give up their place to others, who may try again", async () => {
+  test("are evicted for other clients, which may retry", async () => {
     const { listener, port } = await serve(certs.member, { reservedFds: Number.MAX_SAFE_INTEGER });
     for (let i = 0; i < 16; i++) {
       await new Promise<void>((resolve) => void begin(port, () => resolve()));
     }
-    // A client under TLS cannot read why.
+    // A TLS client cannot read the reason.
     const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
   });
@@ -309,7 +309,7 @@ describe("the work of decrypting", () => {
     expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
   });
 
-  test("TLS gets small pieces from when authentication is enabled, until the login", async () => {
+  test("TLS gets small pieces while authentication is enabled and the client is unauthenticated", async () => {
     let isAuthEnabled = false;
     const served = await serve(certs.member, { budget: new MemoryBudget(1 << 30, () => isAuthEnabled) });
     const connection = await secureNetwork(certs.client).dial(served.listener.url, LIMITS);
@@ -355,11 +355,11 @@ test("an empty write completes without reaching the stream below TLS", async () 
   expect((await client.setEncoding("utf8").toArray()).join("")).toBe("ab");
 });
 
-describe("a client refuses a member", () => {
+describe("a client rejects a member", () => {
   test.each<[string, () => TlsFiles, () => TlsFiles, RegExp]>([
     ["of another authority", () => foreign.member, () => certs.client, /the server's certificate is not signed/],
     ["whose certificate has expired", () => expired.member, () => certs.client, /the server's certificate has expired/],
-  ])("%s, and the member says that at once", async (_, member, client, why) => {
+  ])("%s, and the member logs it at once", async (_, member, client, why) => {
     const { listener, logs } = await serve(member());
     const error = await failure(secureNetwork(client()).dial(listener.url, LIMITS));
     expect(error).toMatchObject({ code: "TLS_FAILED", outcome: "rejected" });
@@ -376,8 +376,8 @@ describe("a client refuses a member", () => {
   });
 });
 
-describe("certificates are exchanged on disk", () => {
-  /** The number of the certificate that new connections see. */
+describe("certificate rotation on disk", () => {
+  /** The serial number of the certificate that new connections see. */
   async function shown(port: number, files: TlsFiles): Promise<string> {
     const socket: TLSSocket = tlsConnect({ port, host: "127.0.0.1", ...context(files).pem });
     onTestFinished(() => void socket.destroy());
@@ -385,7 +385,7 @@ describe("certificates are exchanged on disk", () => {
     return socket.getPeerCertificate().serialNumber;
   }
 
-  test("new connections get the new ones, and those that are open stay", async () => {
+  test("new connections get the new certificates, and open ones stay", async () => {
     const own = await CertificateFolder.make();
     onTestFinished(() => own.remove());
     const { listener, port, connections, logs } = await serve(own.member);
@@ -394,13 +394,13 @@ describe("certificates are exchanged on disk", () => {
     const open = await network.dial(listener.url, LIMITS);
     expect(await shown(port, own.client)).toBe(before);
 
-    // Half of it: the key does not fit.
+    // Halfway through the rotation: the key does not match.
     const { keyFile } = own.member;
     writeFileSync(keyFile, context(own.client).pem.key!);
     expect(await shown(port, own.client)).toBe(before);
     expect(logs).toEqual([expect.stringContaining("the new certificates are invalid: keeping the previous ones")]);
 
-    // A file that cannot even be looked at.
+    // A file that cannot even be accessed.
     rmSync(keyFile);
     symlinkSync(keyFile, keyFile);
     expect(await shown(port, own.client)).toBe(before);
@@ -418,7 +418,7 @@ describe("certificates are exchanged on disk", () => {
   });
 });
 
-test("an authority's file that is half written is not taken for a shorter list", async () => {
+test("a half-written CA file is not mistaken for a shorter list", async () => {
   const file = `${certs.dir}/both.crt`;
   const [first, second] = [certs, foreign].map(({ dir }) => readFileSync(`${dir}/ca.crt`, "latin1"));
   writeFileSync(file, first! + second!);
@@ -434,7 +434,7 @@ test("an authority's file that is half written is not taken for a shorter list",
   expect(credentials.current).not.toBe(before);
 });
 
-test("files that could not be read once are read again, though they stay as they are", () => {
+test("retries files that could not be read, even if they are unchanged", () => {
   const file = `${certs.dir}/moved.crt`;
   copyFileSync(`${certs.dir}/ca.crt`, file);
   const credentials = new CertificateFiles({ trustedCaFile: file }, silent);
@@ -453,7 +453,7 @@ test("files that could not be read once are read again, though they stay as they
   }
 });
 
-test("files that cannot be used are named", () => {
+test("the error names the files that cannot be used", () => {
   const { certFile, keyFile } = certs.member;
   const other = certs.client.keyFile;
   expect(() => context({ certFile, keyFile: other })).toThrow(`${other} is not the key of ${certFile}`);

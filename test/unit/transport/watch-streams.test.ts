@@ -1,4 +1,4 @@
-/** Watch streams between the two ends of a connection: what passes, what waits, what ends. */
+/** Watch streams between the two ends of a connection: delivery, flow control and closing. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -10,7 +10,7 @@ import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts"
 import { type RawConnection, Rig, type RigOptions, STAMP } from "../../support/client-rig.ts";
 import { NO_NEWS } from "../../support/service.ts";
 
-/** A stream as the server got it. */
+/** The server's side of a stream. */
 class Served {
   readonly outlet: WatchSender;
   readonly options: WatchStreamOptions;
@@ -83,7 +83,7 @@ async function open(options: RigOptions = {}) {
 const create: WatchRequest = { kind: "create", key: encodeUtf8("k") };
 
 describe("a watch stream", () => {
-  test("carries requests one way and news the other, each stream its own", async () => {
+  test("carries requests one way and responses the other, separately for each stream", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const [one, other] = [new Heard(), new Heard()];
@@ -106,7 +106,7 @@ describe("a watch stream", () => {
     expect(other.news).toMatchObject([{ watchId: 9, created: true, header: STAMP }]);
   });
 
-  test("of a client that only listens lasts, however steadily news comes", async () => {
+  test("of a client that only listens stays open under a steady flow of events", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -121,7 +121,7 @@ describe("a watch stream", () => {
     expect(rig.listener.connections).toBe(1);
   });
 
-  test("takes events while its window lasts, and again once they were read", async () => {
+  test("accepts events until its window is full, and again once they are consumed", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -132,7 +132,7 @@ describe("a watch stream", () => {
     expect(one!.outlet.writable).toBe(true);
     one!.sendEvent(600);
     expect(one!.outlet.writable).toBe(false);
-    // Requests wait meanwhile, for each would be answered.
+    // Requests wait meanwhile, because each would need a response.
     stream.request(create);
     await rig.quiet();
     expect(heard.news).toHaveLength(2);
@@ -144,7 +144,7 @@ describe("a watch stream", () => {
     expect(one!.resumed).toBeGreaterThan(0);
   });
 
-  test("one that is not read neither holds up another nor a call", async () => {
+  test("that is not read blocks neither another stream nor a call", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const [slow, fast] = [new Heard(), new Heard()];
@@ -163,7 +163,7 @@ describe("a watch stream", () => {
     expect((await rig.failure(answered)).error.code).toBe("NO_LEADER");
   });
 
-  test("waits while the connection has enough to send, and goes on by itself", async () => {
+  test("waits while the connection's send buffer is full, and resumes automatically", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     channel.watch(new Heard(), { windowBytes: 32 << 20 });
@@ -178,7 +178,7 @@ describe("a watch stream", () => {
     expect(served[0]!.outlet.writable).toBe(true);
   });
 
-  test("ends with the server's error, and takes anything afterwards", async () => {
+  test("closes with the server's error, and ignores later calls", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -195,7 +195,7 @@ describe("a watch stream", () => {
     expect(served).toHaveLength(1);
   });
 
-  test("closed, it hears nothing more, and the server knows", async () => {
+  test("receives nothing after close, and the server is notified", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -208,7 +208,7 @@ describe("a watch stream", () => {
     expect(heard).toMatchObject({ news: [], error: undefined });
   });
 
-  test("ends with its connection, at both ends", async () => {
+  test("closes with its connection, at both ends", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -225,7 +225,7 @@ describe("a watch stream", () => {
     expect(late.error).toMatchObject({ code: "CONNECTION_LOST" });
   });
 
-  test("more than the server takes are refused, each by itself", async () => {
+  test("beyond the server's limit is rejected individually", async () => {
     const { rig, served } = await open({ maxCalls: 2 });
     const channel = await rig.channel();
     const all = [new Heard(), new Heard(), new Heard()];
@@ -235,7 +235,7 @@ describe("a watch stream", () => {
     expect(all.map(({ error }) => error?.code)).toEqual([undefined, undefined, "TOO_MANY_REQUESTS"]);
   });
 
-  test("one watcher too many ends its stream", async () => {
+  test("is closed by one watcher too many", async () => {
     const { rig, served } = await open();
     const heard = new Heard();
     const stream = (await rig.channel()).watch(heard, { windowBytes: 64 << 20 });
@@ -253,7 +253,7 @@ describe("a watch stream", () => {
     expect(errors).toEqual([undefined, "TOO_MANY_REQUESTS"]);
   });
 
-  test.each([0, -1, 1.5, 1 << 30])("a window of %d bytes is refused before it leaves", async (windowBytes) => {
+  test.each([0, -1, 1.5, 1 << 30])("a window of %d bytes is rejected before it is sent", async (windowBytes) => {
     const { rig, served } = await open();
     const heard = new Heard();
     (await rig.channel()).watch(heard, { windowBytes });
@@ -263,10 +263,10 @@ describe("a watch stream", () => {
   });
 });
 
-describe("requests of a stream that are large", () => {
+describe("large requests on a stream", () => {
   const withKey = (bytes: number): WatchRequest => ({ kind: "create", key: new Uint8Array(bytes).fill(1) });
 
-  test("one larger than any message ends its stream by name, and nothing else on the connection", async () => {
+  test("one above the message limit fails its stream with a specific error, and nothing else", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const [large, small] = [new Heard(), new Heard()];
@@ -281,7 +281,7 @@ describe("requests of a stream that are large", () => {
     expect(served.map(({ closed }) => closed)).toEqual([1, 0]);
   });
 
-  test("many in one turn leave in frames that the server takes", async () => {
+  test("many in one event loop iteration are split into frames that the server accepts", async () => {
     const { rig, served } = await open();
     const channel = await rig.channel();
     const heard = new Heard();
@@ -294,7 +294,7 @@ describe("requests of a stream that are large", () => {
   });
 });
 
-describe("a client that breaks the rules", () => {
+describe("a client that violates the protocol", () => {
   async function greeted(rig: Rig): Promise<RawConnection> {
     const raw = await rig.raw();
     raw.send([FROM_CLIENT.hello, ...encodeClientHello()]);
@@ -325,7 +325,7 @@ describe("a client that breaks the rules", () => {
     expect(served.every(({ closed }) => closed === 1)).toBe(true);
   });
 
-  test("a request that cannot be read ends its stream alone", async () => {
+  test("an undecodable request closes only its stream", async () => {
     const { rig, served } = await open();
     const raw = await greeted(rig);
     raw.send(stream(1), stream(2), [FROM_CLIENT.watchRequest, 0, 0, 0, 1, 0xc1]);
@@ -336,7 +336,7 @@ describe("a client that breaks the rules", () => {
     expect(served.map(({ closed }) => closed)).toEqual([1, 0]);
   });
 
-  test("that asks and asks and reads nothing gets TOO_MANY_REQUESTS, on that stream alone", async () => {
+  test("that keeps sending requests without reading gets TOO_MANY_REQUESTS, on that stream only", async () => {
     const { rig, served } = await open();
     const raw = await greeted(rig);
     raw.send(stream(1, 10), stream(2));

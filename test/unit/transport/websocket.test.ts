@@ -18,7 +18,7 @@ networkSuite("WebSocketNetwork", (options) => {
 interface Served {
   readonly listener: Listener;
   readonly port: number;
-  /** What each connection heard, in the order of their coming. */
+  /** What each connection received, in the order of connecting. */
   readonly heard: { frames: Uint8Array[]; closed: string | undefined; connection: Connection }[];
 }
 
@@ -46,7 +46,7 @@ async function until(holds: () => boolean): Promise<void> {
   while (!holds()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-/** A client that is none of ours. */
+/** A third-party WebSocket client. */
 async function stranger(url: string, options: ConstructorParameters<typeof WebSocket>[2] = {}): Promise<WebSocket> {
   const socket = new WebSocket(url, options);
   onTestFinished(() => socket.terminate());
@@ -92,12 +92,12 @@ function get(
 
 const HEALTHY: HttpResponse = { status: 200, contentType: "application/json", body: '{"health":"true"} ✓' };
 
-describe("the door of a WebSocketNetwork", () => {
+describe("the listener of a WebSocketNetwork", () => {
   test("a secure address needs a certificate", async () => {
     await expect(serve({ url: "wss://127.0.0.1:0" })).rejects.toMatchObject({ code: "BAD_CONFIG" });
   });
 
-  test("a page of another origin is refused with 403, a listed one gets in, and who is no page too", async () => {
+  test("rejects a foreign origin with 403, and accepts a listed origin or none", async () => {
     const { listener, heard } = await serve();
     for (const origin of [
       "http://evil.example",
@@ -116,13 +116,13 @@ describe("the door of a WebSocketNetwork", () => {
     await until(() => heard.length === 2);
   });
 
-  test("compression is not agreed on, though the other side offers it", async () => {
+  test("does not negotiate compression, although the client offers it", async () => {
     const { listener } = await serve();
     const socket = await stranger(listener.url, { perMessageDeflate: true });
     expect(socket.extensions).toBe("");
   });
 
-  test("HTTP: GET and HEAD are answered, other methods are not, failures are 500", async () => {
+  test("HTTP: serves only GET and HEAD, and failures are 500", async () => {
     const asked: string[] = [];
     const { port } = await serve({
       onRequest: (exchange) =>
@@ -149,7 +149,7 @@ describe("the door of a WebSocketNetwork", () => {
     expect(asked).toEqual(["GET /health?x=1", "HEAD /health", "GET /boom"]);
   });
 
-  test("HTTP without anybody to answer is 404", async () => {
+  test("HTTP without a handler is 404", async () => {
     const { port } = await serve();
     expect((await get(port, "/health")).status).toBe(404);
   });
@@ -168,7 +168,7 @@ describe("the door of a WebSocketNetwork", () => {
 });
 
 describe("hostile frames on a WebSocketNetwork", () => {
-  /** A well-behaved connection beside the hostile one: it must go on. */
+  /** Opens a well-behaved connection beside the hostile one. It must keep working. */
   async function withWitness(options: Partial<ListenOptions> = {}) {
     const served = await serve(options);
     const witness = await new WebSocketNetwork().dial(served.listener.url, {
@@ -186,7 +186,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     };
   }
 
-  test("a text frame ends its connection", async () => {
+  test("a text frame closes its connection", async () => {
     const { listener, heard, stillWell } = await withWitness();
     const socket = await stranger(listener.url);
     socket.send("text");
@@ -196,7 +196,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await stillWell();
   });
 
-  test("an oversized frame is refused by its header, before its bytes come", async () => {
+  test("an oversized frame is rejected by its header, before its payload arrives", async () => {
     const { listener, heard, stillWell, port } = await withWitness();
     const socket = await stranger(listener.url);
     socket.send(new Uint8Array((1 << 20) + 1));
@@ -209,7 +209,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await stillWell();
   });
 
-  test("a frame in parts arrives as one, within the limit", async () => {
+  test("a fragmented frame arrives as one, within the limit", async () => {
     const { listener, heard, stillWell } = await withWitness();
     const socket = await stranger(listener.url);
     socket.send(Uint8Array.of(1, 2), { fin: false });
@@ -229,7 +229,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     ["a frame without a mask", Buffer.from([0x82, 0x01, 7])],
     ["noise", Buffer.from("GET / HTTP/1.1\r\n\r\n".repeat(20))],
     ["a control frame in parts", Buffer.from([0x09, 0x80, 0, 0, 0, 0])],
-  ])("%s ends its connection", async (_what, bytes) => {
+  ])("%s closes its connection", async (_what, bytes) => {
     const { heard, stillWell, port } = await withWitness();
     const raw = await upgraded(port);
     raw.write(bytes);
@@ -238,7 +238,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await stillWell();
   });
 
-  test("bytes that are no HTTP, a half request and a reset disturb nobody", async () => {
+  test("non-HTTP bytes, a partial request and a reset affect no other connection", async () => {
     const { stillWell, port } = await withWitness();
     const noise = await tcp(port);
     noise.write(Buffer.from(Array.from({ length: 1_000 }, (_, i) => (i * 37) & 255)));
@@ -251,7 +251,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await stillWell();
   });
 
-  test("what a stranger may send before it is trusted is bounded, afterwards not", async () => {
+  test("limits the bytes that a client may send until it is trusted", async () => {
     const { listener, heard } = await serve({ untrustedBytes: 10_000 });
     const stingy = await stranger(listener.url);
     stingy.send(new Uint8Array(500_000));
@@ -265,7 +265,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await until(() => heard[1]!.frames.length === 1);
   });
 
-  test("closing ends at once what never spoke, and what answers no close within a second", async () => {
+  test("closing drops silent sockets at once, and those that ignore the close frame within a second", async () => {
     const { listener, port, heard } = await serve();
     const silent = await tcp(port);
     const deaf = await upgraded(port);
@@ -278,7 +278,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
 });
 
 describe("dialling with a WebSocketNetwork", () => {
-  /** A server that takes connections and hands the raw bytes out. */
+  /** A server that accepts connections and exposes the raw sockets. */
   async function rawServer(onSocket: (socket: Socket) => void): Promise<string> {
     const server = createServer((socket) => {
       socket.on("error", () => {});
@@ -290,7 +290,7 @@ describe("dialling with a WebSocketNetwork", () => {
   const refusal = (url: string, timeoutMs: number): Promise<StoreError> =>
     failure(new WebSocketNetwork().dial(url, { maxFrameBytes: 1_000, timeoutMs }));
 
-  test("gives up after the time-out at a server that says nothing, or drips", async () => {
+  test("times out on a server that is silent or sends byte by byte", async () => {
     const silent = await rawServer(() => {});
     expect(await refusal(silent, 50)).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("50 ms") });
     const dripping = await rawServer((socket) => {
@@ -301,7 +301,7 @@ describe("dialling with a WebSocketNetwork", () => {
     expect(await refusal(dripping, 100)).toMatchObject({ code: "UNAVAILABLE" });
   });
 
-  test("a server that is none, one that says no and one that hangs up are UNAVAILABLE", async () => {
+  test("a server that speaks no HTTP, rejects the upgrade or hangs up is UNAVAILABLE", async () => {
     const noise = await rawServer((socket) => void socket.end("no http\r\n\r\n"));
     expect((await refusal(noise, 5_000)).code).toBe("UNAVAILABLE");
     const no = await rawServer((socket) => void socket.end("HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n"));
@@ -310,7 +310,7 @@ describe("dialling with a WebSocketNetwork", () => {
     expect((await refusal(gone, 5_000)).code).toBe("UNAVAILABLE");
   });
 
-  test("frames are masked with zero: on the wire they are what was sent", async () => {
+  test("frames are masked with zero, so the payload is unchanged on the wire", async () => {
     let wire = Buffer.alloc(0);
     const url = await rawServer((socket) => {
       socket.on("data", (chunk: Buffer) => {
@@ -347,7 +347,7 @@ async function tcp(port: number): Promise<Socket> {
   return socket;
 }
 
-/** A raw socket past its upgrade: what is written now are frames. */
+/** A raw socket after its upgrade. Anything written now is parsed as frames. */
 async function upgraded(port: number): Promise<Socket> {
   const socket = await tcp(port);
   socket.write(
@@ -368,7 +368,7 @@ test("frames of every length arrive whole and in order, in both directions", asy
   dialled.onClose = () => {
     isLost = true;
   };
-  // Short frames go around the library, and long ones through it. So let them take turns too.
+  // Short frames bypass the library, and long ones go through it. So interleave them too.
   const lengths = [...Array.from({ length: 4_100 }, (_, length) => length), 65_535, 1, 65_536, 126];
   const frames = lengths.map((length) => new Uint8Array(length).fill(length));
   for (const frame of frames) {

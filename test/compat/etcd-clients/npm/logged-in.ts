@@ -13,7 +13,7 @@ for await (const key of createInterface({ input: process.stdin })) {
       await client.put(key).value("x").exec();
       isWritten = true;
     } catch (error) {
-      // A member that is gone is no fault. A login that is over is one.
+      // Retry if a member is down. An authentication error fails the test.
       if (/auth|user|permission/i.test((error as Error).message)) throw error;
       await delay(100);
     }

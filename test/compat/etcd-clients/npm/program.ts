@@ -1,6 +1,6 @@
 /**
- * Everyday programs on the npm package `etcd3`, as it is published. Each prints what happened, with revisions relative to its start and
- * without ids: `ETCD_ENDPOINTS=127.0.0.1:2379 tsx program.ts`. The server must be empty.
+ * Typical uses of the unmodified npm package `etcd3`. Each prints its results, with relative revisions and without ids:
+ * `ETCD_ENDPOINTS=127.0.0.1:2379 tsx program.ts`. The server must be empty.
  */
 import { once } from "node:events";
 import { Etcd3, type IKeyValue, type Watcher } from "etcd3";
@@ -9,7 +9,7 @@ const hosts = process.env.ETCD_ENDPOINTS!.split(",").map((endpoint) => `http://$
 const user = process.env.ETCD_USER;
 const client = new Etcd3({ hosts, ...(user === undefined ? {} : { auth: { username: user, password: user } }) });
 const print = (...parts: readonly unknown[]): void => console.log(...parts);
-/** Builders of this package are thenables of their own kind. */
+/** This package's builders are thenables, not promises. */
 interface Call {
   exec(): Promise<unknown>;
 }
@@ -33,7 +33,7 @@ async function part(name: string, run: () => Promise<void>): Promise<void> {
   await run();
 }
 
-/** Waits for so many events. */
+/** Waits for `count` events. */
 async function next(watcher: Watcher, count: number): Promise<string> {
   const seen: string[] = [];
   while (seen.length < count) {
@@ -114,7 +114,7 @@ await part("leases", async () => {
   print("granted", grantedTTL, "left more than 20:", Number(TTL) > 20, "keys", keys.map(String));
   await lease.revoke();
   print("left:", await client.get("l/a").string(), (await client.leaseClient.leaseTimeToLive({ ID: id })).TTL);
-  // Behind its back: it learns of the loss at its next renewal.
+  // Revoke through the raw client, so that the lease object notices only at its next renewal.
   const short = client.lease(2);
   const lost = once(short, "lost");
   await client.leaseClient.leaseRevoke({ ID: await short.grant() });

@@ -18,8 +18,8 @@ interface Health {
 }
 
 /**
- * At least one operation must succeed in every window in which a majority of the members runs, is connected and has
- * working disks.
+ * The availability checker. At least one operation must succeed in every window in which a quorum of members is
+ * running, connected and has working disks.
  */
 export function checkAvailability(records: readonly RunRecord[], options: AvailabilityOptions): Verdict {
   const { windowMs, from, to } = options;
@@ -54,7 +54,7 @@ export function checkAvailability(records: readonly RunRecord[], options: Availa
   return OK;
 }
 
-/** Looks for a majority that stayed connected for `windowMs`. Returns since when, and its members. */
+/** Looks for a quorum that stayed connected for `windowMs`. Returns since when, and its members. */
 function steadyMajority(
   health: readonly Health[],
   begin: number,

@@ -1,6 +1,6 @@
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 
-/** A write to the key. A deletion has no `text`. A write without an answer has no `revision`. */
+/** A write to the key. A deletion has no `text`. A write without a response has no `revision`. */
 export interface ConfigWrite {
   readonly revision: number | undefined;
   readonly text: string | undefined;

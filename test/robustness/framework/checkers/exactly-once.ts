@@ -1,4 +1,6 @@
-/** Each operation writes its own id. So the history of the store shows how often each operation was applied. */
+/**
+ * The exactly-once checker. Each operation writes its own id, so the store's history shows how often it was applied.
+ */
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 
 /** An operation as its caller saw it. */
@@ -6,9 +8,9 @@ export interface OnceOperation {
   readonly id: string;
   /** "rejected" includes a transaction whose comparisons failed. */
   readonly end: "acknowledged" | "rejected" | "unknown";
-  /** The revision in the answer, if there was one. */
+  /** The revision in the response, if there was one. */
   readonly revision?: number | undefined;
-  /** The previous value in the answer, if the write asked for it. "" if there was none. */
+  /** The previous value in the response, if the write requested it. "" if there was none. */
   readonly replaced?: string | undefined;
 }
 
@@ -23,7 +25,7 @@ export interface OnceEffect {
 }
 
 /**
- * Checks that each acknowledged write was applied once, at the revision in its answer. A rejected write must not have
+ * Checks that each acknowledged write was applied once, at the revision in its response. A rejected write must not have
  * been applied. A write with unknown outcome may have been applied once.
  */
 export function checkExactlyOnce(operations: readonly OnceOperation[], effects: readonly OnceEffect[]): Verdict {

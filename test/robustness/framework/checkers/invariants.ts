@@ -4,7 +4,7 @@ import { OK, type Verdict, violation } from "../../../../src/testing/checkers/ve
 import { describeOperation, type Operation } from "../../../../src/testing/history.ts";
 import { parseList } from "./transactions.ts";
 
-/** Clients add elements by compare-and-set. The sets must have each acknowledged element, and no refused one. */
+/** Clients add elements by compare-and-set. The sets must have each acknowledged element, and no rejected one. */
 export function checkSet(operations: readonly Operation[], final: ReadonlyMap<string, string>): Verdict {
   for (const operation of operations) {
     const { request } = operation;

@@ -1,6 +1,6 @@
 /**
- * Checks leases by what their holders saw. The deadline counts from the moment when the last renewal was sent. A lease
- * counts as ended when its holder sees its end. Both times are on the safe side, so a correct lease never looks wrong.
+ * The lease checker, based on what holders observed. The deadline counts from when the last renewal was sent. A lease
+ * counts as expired when its holder observes that. Both times are conservative, so there are no false alarms.
  */
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 
@@ -24,13 +24,13 @@ export type LeaseSight =
 
 /** Options of `checkLeases()`. */
 interface LeaseCheckOptions {
-  /** How late after its deadline a lease may end. Leave this out if faults can delay the end. */
+  /** How long after its deadline a lease may expire. Leave this out if faults can delay the expiry. */
   readonly mostLateMs?: number;
   /** The highest rate of a member's clock. With 2, it may run twice as fast as true time. Default 1. */
   readonly fastestClock?: number;
 }
 
-/** Checks that no lease ends early, that keys end with their lease, and that no lease is left behind. */
+/** Checks that no lease expires early, that keys are deleted with their lease, and that no lease is leaked. */
 export function checkLeases(lives: readonly LeaseLife[], options: LeaseCheckOptions = {}): Verdict {
   for (const life of lives) {
     const fault = validate(life, options.mostLateMs, options.fastestClock ?? 1);
@@ -57,7 +57,7 @@ function story(life: LeaseLife): readonly string[] {
 }
 
 function validate(life: LeaseLife, mostLateMs: number | undefined, fastestClock: number): string | undefined {
-  // If the leader's clock runs fast, the lease may end this much earlier.
+  // If the leader's clock runs fast, the lease may expire this much earlier.
   const deadline = Math.max(...life.renewals.map(({ sentAt, ttlMs }) => sentAt + ttlMs / fastestClock));
   let endedAt: number | undefined;
   for (const sight of life.seen) {

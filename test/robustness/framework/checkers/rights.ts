@@ -1,18 +1,21 @@
-/** Users can do exactly what their roles allow. While a right is being changed, both answers are correct. */
+/**
+ * The RBAC checker: users can do exactly what their roles allow. While a permission is being changed, both outcomes are
+ * correct.
+ */
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 
 export interface GrantedRight {
   readonly user: string;
-  /** The keys that the right is for. */
+  /** The keys that the permission covers. */
   readonly area: string;
   readonly reads: boolean;
   readonly writes: boolean;
-  /** Writes by this right have a revision above `after`, and up to `upTo`. */
+  /** Writes under this permission have a revision above `after`, and up to `upTo`. */
   readonly after: number;
   readonly upTo: number;
   /**
-   * When the user may have the right, and when it certainly has the right. Only the possible time includes the moments
-   * in which the right is being granted or revoked. Infinity means never.
+   * When the user may have the permission, and when it certainly has it. Only the possible interval includes the time
+   * in which the permission is being granted or revoked. Infinity means never.
    */
   readonly possibleFrom: number;
   readonly certainFrom: number;
@@ -20,15 +23,15 @@ export interface GrantedRight {
   readonly possibleUntil: number;
 }
 
-/** A call of a user, which needs all of these rights. */
+/** A user's call, which needs all of these permissions. */
 export interface RightsCall {
   readonly user: string;
   readonly needs: readonly { readonly area: string; readonly write: boolean }[];
   readonly invoked: number;
   readonly returned: number;
-  /** "denied": a right was missing. "failed": another error. */
+  /** "denied": a permission was missing. "failed": another error. */
   readonly end: "ok" | "denied" | "failed";
-  /** For a serializable read, a member may still use outdated roles. */
+  /** For a serializable read, a member may still use stale roles. */
   readonly isSerializable: boolean;
 }
 

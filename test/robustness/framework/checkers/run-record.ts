@@ -5,7 +5,7 @@ import type { WatchedRecord } from "./watches.ts";
 /** The role of a member. */
 export type Role = "leader" | "follower" | "candidate" | "preCandidate" | "down" | "paused";
 
-/** One line in the history of a fault run (docs/reference/history-format.md). */
+/** One line in the history of a robustness test (docs/reference/history-format.md). */
 export type RunRecord =
   | HistoryRecord
   /** The role of a member from now on. */
@@ -28,5 +28,5 @@ export type RunRecord =
     }
   | { readonly type: "lease"; readonly time: number; readonly life: LeaseLife }
   | { readonly type: "watch"; readonly time: number; readonly watch: WatchedRecord }
-  /** From now on, `connected` is the largest set of members that run, reach each other and have room on their disks. */
+  /** From now on, `connected` is the largest set of members that run, reach each other and have free disk space. */
   | { readonly type: "health"; readonly time: number; readonly connected: readonly string[]; readonly quorum: number };

@@ -8,7 +8,7 @@ import { describeOperation, operationsOf } from "../../../../src/testing/history
 import type { RunRecord } from "./run-record.ts";
 
 /**
- * A serializable read may be old, but it must show exactly the state at its revision. The reads of one member must
+ * A serializable read may be stale, but it must show exactly the state at its revision. The reads of one member must
  * never go back to an older revision, except after a restart.
  */
 export function checkSerializable(records: readonly RunRecord[], options: LinearizabilityOptions = {}): Verdict {
@@ -19,7 +19,7 @@ export function checkSerializable(records: readonly RunRecord[], options: Linear
     starts.set(record.member, [...(starts.get(record.member) ?? []), record.time]);
   }
 
-  // Compare each read with the earlier answers of the same member. Its revision must not be lower than theirs.
+  // Compare each read with the earlier responses of the same member. Its revision must not be lower than theirs.
   const reads = operations.filter((operation) => operation.outcome === "ok" && isSerializable(operation));
   const members = new Set(reads.map((read) => read.result!.member));
   for (const member of members) {

@@ -116,7 +116,7 @@ export function checkAppend(operations: readonly Operation[]): Verdict {
   return violation(`no order of transactions explains ${lines.length} of them: each must stand before the next`, lines);
 }
 
-/** Adds real time: a transaction that was answered before another one was called comes first. */
+/** Adds real-time edges: a transaction that completed before another one was invoked comes first. */
 function realTime(operations: readonly (readonly [Operation, Node])[]): void {
   const ended = operations.filter(([{ returned }]) => returned !== Infinity);
   const moments = [...ended].sort((a, b) => a[0].returned - b[0].returned);

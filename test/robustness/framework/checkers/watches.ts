@@ -1,6 +1,6 @@
 /**
- * The promises of watches (docs/reference/guarantees.md): ordered, unique, atomic, reliable, resumable. The events are compared
- * with reads of every revision, and not with another watch.
+ * The watch checker, for the guarantees in docs/reference/guarantees.md: ordered, unique, atomic, reliable, resumable.
+ * The events are compared with reads of every revision, not with another watch.
  */
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 

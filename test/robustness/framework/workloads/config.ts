@@ -60,7 +60,7 @@ export class ConfigWorkload extends Workload {
   override async stop(): Promise<void> {
     await super.stop();
     const client = this.#o.writers[0]!;
-    // Earlier writes without an answer may still take effect. Wait for them, so that the last value stays the last.
+    // Earlier writes without a response may still take effect. Wait for them, so that the last value stays the last.
     await sleep(client.host.clock, SETTLE_MS);
     this.#newest = await this.#last(client, true);
     this.#endsInvalid = this.#o.random() < 0.5;

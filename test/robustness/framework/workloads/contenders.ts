@@ -21,7 +21,7 @@ export interface ContenderOptions {
    * share one queue.
    */
   readonly service?: boolean | undefined;
-  /** The clock of the world, which goes on while a contender is paused. */
+  /** The global clock, which keeps running while a contender is paused. */
   readonly clock: Clock;
   readonly random: RandomSource;
   readonly clients: readonly Client[];
@@ -43,12 +43,12 @@ const WORK_MS = 200;
 /** The longest pause of a contender. */
 const STOP_MS = 8_000;
 
-/** Each guarded write of a holder (`FencedWrite`) overwrites this key. So the key's history shows their order. */
+/** Each fenced write of a holder (`FencedWrite`) overwrites this key. So the key's history shows their order. */
 function effectKey(kind: ContenderOptions["kind"]): string {
   return `effect/${kind}`;
 }
 
-/** Reads the effects that are in the store, in the order of their revisions. */
+/** Reads the committed fenced writes, in the order of their revisions. */
 export async function landedEffects(
   client: Client,
   kind: ContenderOptions["kind"],
@@ -161,7 +161,7 @@ export class ContenderWorkload extends Workload {
         const entered = await this.call(() => turn.enter({ signal }));
         if ("error" in entered) break;
         const tenure = await this.#hold(client, contender, session, turn);
-        // An unlock without an answer may still arrive late, and delete the key with which this session waits for its
+        // An unlock without a response may still arrive late, and delete the key with which this session waits for its
         // next turn. So open a new session.
         if (session.signal.aborted || tenure.kept === true) break;
       }
@@ -194,7 +194,7 @@ export class ContenderWorkload extends Workload {
     };
     const forget = onceAborted(session.signal, () => over(true));
     const guard = turn.guard();
-    // A careless holder still writes after it has lost the lock. Only its guard protects the data then.
+    // A careless holder still writes after it has lost the lock. Only fencing protects the data then.
     const careless = random() < 0.3;
     for (let n = randomInt(random, 1, 5); n > 0 && (careless || tenure.until === Infinity); n--) {
       const effect: FencedWrite = {
@@ -310,7 +310,7 @@ function serviceTurn(
       if (kind === "lock") {
         const { result } = await client.request({ kind: "lock", ...place } as const, options);
         const { key, token } = result;
-        // etcd's answer has no token, so its clients read the key's create revision.
+        // etcd's response has no fencing token, so its clients read the key's create revision.
         const [kv] = token === 0 ? (await client.get(key, options)).kvs : [{ createRevision: token }];
         if (kv === undefined) throw new StoreError("LOCK_RELEASED");
         leader = { ...place, key, revision: kv.createRevision };

@@ -21,7 +21,7 @@ interface LeaseWorkloadOptions {
 
 export type CallRecord = Omit<Extract<RunRecord, { type: "call" }>, "type">;
 
-/** Short, because a holder cannot renew its lease while it waits for an answer. */
+/** Short, because a holder cannot renew its lease while it waits for a response. */
 const CALL_MS = 1_500;
 
 /**
@@ -93,7 +93,7 @@ export class LeaseWorkload extends Workload {
       await sleep(this.#o.clock, 100 + random() * 300);
       await this.#look(client, id, life);
     }
-    // The key ends with its lease. So once the key or the lease was gone, no read may show either of them again.
+    // The key is deleted with its lease. So once either was gone, no read may show either of them again.
     if (!this.isStopping) for (let i = 0; i < 4; i++) await this.#look(client, id, life);
     note("lease done", life.id);
   }

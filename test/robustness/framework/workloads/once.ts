@@ -26,7 +26,7 @@ const WRITERS = 2;
 const KEYS = 3;
 /** The mean pause between two operations of a writer. */
 const THINK_MS = 150;
-/** Each call draws one of these time limits. */
+/** Each call draws one of these timeouts. */
 const TIMEOUTS_MS = [150, 600, 2_000, 6_000];
 const ABORT_CHANCE = 0.04;
 

@@ -1,6 +1,6 @@
 /**
- * Users read, write and watch keys while an administrator grants and revokes their rights. Each right is a role with a
- * new name, so that a delayed request cannot change a later right.
+ * The RBAC workload: users read, write and watch keys while an administrator grants and revokes their permissions. Each
+ * permission is a role with a new name, so that a delayed request cannot change a later one.
  */
 import { decodeUtf8, encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { type ErrorCode, StoreError } from "../../../../src/base/errors.ts";
@@ -21,9 +21,9 @@ export const RIGHTS_USERS: readonly string[] = ["ann", "ben", "cat"];
 const TYPES: readonly PermissionType[] = ["read", "write", "readwrite", "readwrite"];
 /** The mean pause of a user between two calls. */
 const THINK_MS = 60;
-/** The mean duration of a right. */
+/** The mean duration of a permission. */
 const RIGHT_MS = 2_500;
-/** At most this many rights exist at one time. */
+/** At most this many permissions exist at one time. */
 const RIGHTS = 12;
 const TIMEOUT_MS = 5_000;
 
@@ -35,7 +35,7 @@ interface User {
 interface RightsWorkloadOptions {
   readonly clock: Clock;
   readonly random: RandomSource;
-  /** A client that does not log in. */
+  /** An anonymous client. */
   readonly anybody: Client;
   readonly root: Client;
   readonly users: readonly User[];
@@ -65,7 +65,7 @@ export class RightsWorkload extends Workload {
     const stopped = super.stop();
     for (const watch of this.#watches) watch.close();
     await stopped;
-    // The checks that follow do not log in.
+    // The checks that follow do not authenticate.
     await this.#insist(this.#o.root, { kind: "authDisable" });
   }
 
@@ -136,7 +136,7 @@ export class RightsWorkload extends Workload {
     note?.("right ends", role);
   }
 
-  /** Repeats an idempotent request until it succeeds, or fails with `done`. */
+  /** Retries an idempotent request until it succeeds, or fails with `done`. */
   async #insist<Q extends Request>(
     client: Client,
     request: Q,
@@ -173,7 +173,7 @@ export class RightsWorkload extends Workload {
     if (dice < 0.6) return this.#get(this.#o.random() < 0.3);
     const [one, other] = [this.#op(name), this.#op(name)];
     const inner: TxnRequest = { kind: "txn", compare: [], success: [this.#put(name)], failure: [] };
-    // Only one branch of the transaction runs, but the user needs the rights for both.
+    // Only one branch of the transaction runs, but the user needs the permissions for both.
     const branches = [[one], dice < 0.7 ? [inner] : [other]];
     const [success, failure] = this.#o.random() < 0.5 ? branches : branches.reverse();
     const key = encodeUtf8(`${PREFIX}${this.#one(AREAS)}/x`);
@@ -195,7 +195,7 @@ export class RightsWorkload extends Workload {
     return { kind: "range", key, rangeEnd: prefixEnd(key), serializable };
   }
 
-  /** A watch ends when the user loses the right to read. */
+  /** A watch is cancelled when the user loses the read permission. */
   async #watcher({ name, client }: User): Promise<void> {
     const { clock } = this.#o;
     while (!this.isStopping) {

@@ -1,5 +1,5 @@
 /**
- * Workloads that each test one promise. They use the clients of `KvWorkload`, so the general checkers check their
+ * Workloads that each test one guarantee. They use the clients of `KvWorkload`, so the general checkers check their
  * histories too.
  */
 import { randomInt } from "../../../../src/base/prng.ts";
@@ -14,7 +14,7 @@ export interface TurnWorkload {
   readonly turn: () => Turn;
   /** Members pause for up to this many milliseconds while they apply entries (`ClusterOptions.applyMs`). Default 0. */
   readonly applyMs?: number;
-  /** A verdict for each promise. `final` is the store at the end. */
+  /** A verdict for each guarantee. `final` is the store at the end. */
   readonly check: (
     operations: readonly Operation[],
     final: ReadonlyMap<string, string>,

@@ -1,6 +1,6 @@
 /**
  * The values that a workload writes. In the history, each value is a short text. In the store, an eighth of the values
- * are much longer, because members keep long values only in their logs (docs/internals/decisions/0026).
+ * are much larger, to exercise the value log (docs/internals/decisions/0026).
  */
 import { decodeUtf8, encodeUtf8, equalBytes, get32, LARGE_VALUE, put32 } from "../../../../src/base/bytes.ts";
 import { crc32 } from "../../../../src/base/crc32.ts";
@@ -9,11 +9,11 @@ import { prng } from "../../../../src/base/prng.ts";
 export const LONGEST_VALUE: number = 64 << 10;
 
 const LONG_SHARE = 1 / 8;
-/** Stands between the text and the rest of a long value. */
+/** Separates the text from the rest of a large value. */
 const END = 0;
-/** How many bytes follow the text of a long value: `END`, and the length of the whole value. */
+/** How many bytes follow the text of a large value: `END`, and the length of the whole value. */
 const MARK_BYTES = 5;
-/** Each long value is filled with another part of these bytes, so that a mixture of two values is noticed. */
+/** Each large value is filled with another part of these bytes, so that a mixture of two values is noticed. */
 const NOISE = new Uint8Array(2 * LONGEST_VALUE);
 const noise = prng(1);
 for (let at = 0; at < NOISE.length; at += 4) put32(NOISE, at, noise() * 2 ** 32);
@@ -26,7 +26,7 @@ export function toValue(text: string, longest: number = LONGEST_VALUE): Uint8Arr
   return isLong ? lengthened(bytes, Math.floor(LARGE_VALUE * (longest / LARGE_VALUE) ** random())) : bytes;
 }
 
-/** Returns the text of a value. For a damaged value, returns a text that nobody wrote. */
+/** Returns the text of a value. For a corrupt value, returns a text that was never written. */
 export function fromValue(value: Uint8Array): string {
   const end = value.indexOf(END);
   if (end < 0) return decodeUtf8(value);

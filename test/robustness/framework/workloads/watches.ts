@@ -78,8 +78,8 @@ export class WatchWorkload {
   }
 
   /**
-   * From now on, no reader begins a pause. Pauses under way end within 8 s. If a watch is still behind later, it has
-   * lost events.
+   * From now on, no reader begins a pause. Current pauses end within 8 s. If a watch is still behind later, it has lost
+   * events.
    */
   hurry(): void {
     this.#hurrying = true;

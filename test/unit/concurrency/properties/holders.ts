@@ -10,7 +10,7 @@ import { sleep } from "../../../../src/platform/clock.ts";
 import { type Machine, OWN_ERROR, type Scene, TTL, work } from "./scene.ts";
 import type { HoldStep, OnceStep, PresentStep } from "./steps.ts";
 
-/** Without faults, a holder hears of a deletion within this time. */
+/** Without faults, a holder is notified of a deletion within this time. */
 const PROMPT_MS = 100;
 
 interface Holder {

@@ -63,7 +63,7 @@ export async function busyLoop(scene: Scene, machine: Machine, { source }: BusyS
         yield source === "embedded get" ? await own.get("jobs/0", { serializable: true }) : await own.status("");
       }
     };
-    // If the member is killed, its loop never goes on.
+    // If the member is killed, its loop never resumes.
     await Promise.race([compute(scene, "n1", server.clock, source, polls()), sleep(scene.world.clock, 2_000)]);
   }
 }

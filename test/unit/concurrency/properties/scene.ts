@@ -57,12 +57,12 @@ export class Scene {
   readonly cluster: SimulatedCluster;
   readonly world: SimulatedWorld;
   readonly machines: Machine[] = [];
-  /** A client that no fault strikes. */
+  /** A client that is exempt from faults. */
   operator!: Client;
   /** Every change of the store, as the operator's watch has reported it. */
   readonly events: WatchEvent[] = [];
   readonly violations: string[] = [];
-  /** Checks that run when all faults are over and the cluster has calmed down. */
+  /** Checks that run when all faults are healed and the cluster has recovered. */
   readonly finalChecks: (() => void | Promise<void>)[] = [];
   /** Keys that the operator has deleted, or is about to, by their create revision. */
   readonly deleted = new Set<number>();
